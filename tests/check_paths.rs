@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::Cursor;
 use std::path::{Path, PathBuf};
 
-use tribunal_checker::{ConsistencyModel, Options};
+use tribunal_checker::{Consistency, Options};
 use tribunal_runner::check::{
     CheckEvent, CheckMonitor, CheckRequest, ExportFormat, HistoryCheck, HistoryInput, mapping,
 };
@@ -58,7 +58,7 @@ fn parse_request(directory: &Path, file: &str, arguments: &str) -> anyhow::Resul
         match flag {
             "--spec" => request.specification = Some(value().to_owned()),
             "--model" => request.own_model = Some(directory.join(value()).display().to_string()),
-            "--consistency" => request.consistency = Some(ConsistencyModel::named(value()).expect("a model")),
+            "--consistency" => request.consistency = Some(Consistency::named(value()).expect("a model")),
             "--initial" => request.initial = Some(value().parse()?),
             "--mapping" => request.mapping = mapping::load(value())?,
             "--check-time" => _ = value(),

@@ -70,8 +70,8 @@ fn usage_errors_exit_64_and_name_the_remedy() {
         (&["quorum", "--defect=progress-ahead"], "-w watch"),
         (&["demo", "--defect=diverged-state-kept"], "--old-copies"),
         (
-            &["explore", "replay", "--defect", "vote-not-persisted"],
-            "vote-not-synced",
+            &["explore", "replay", "--defect", "stale-vote-counted"],
+            "explore check --defect stale-vote-counted",
         ),
         (&["run", "--system", "nosuch"], "list systems"),
         (&["run", "--system", "etcd:/nosuch/etcd"], "/nosuch/etcd"),
@@ -259,7 +259,7 @@ fn list_output_starts_each_line_with_name() {
 
 /// Scripts take the first word of each line.
 #[test]
-fn faults_and_defects_are_listed_in_groups_with_their_old_names() {
+fn faults_and_defects_are_listed_in_groups() {
     let list = |arguments: &[&str]| {
         let listed = text(&tribunal(&[&["list"], arguments].concat()).stdout);
         Vec::from_iter(
@@ -277,10 +277,9 @@ fn faults_and_defects_are_listed_in_groups_with_their_old_names() {
         ("faults", 49, "cut-file [old name] now truncate-file"),
         (
             "defects",
-            52,
+            44,
             "duplicate-event [watch] a watch receives the last change of each response again",
         ),
-        ("defects", 52, "other-past-kept [old name] now diverged-state-kept"),
     ] {
         let lines = list(&[what]);
         assert!(

@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rand::RngExt as _;
-use tribunal::world::simulation::audit::DurableFiles;
 use tribunal_checker::raft::{DurableLog, Location};
 use tribunal_env::{AsyncRuntime as _, Env as _, Purpose, Stream};
 use tribunal_history::evidence::{Ballot, Chain, Position};
 use tribunal_history::{LogIndex, MemberId, NodeId, Term};
 use tribunal_simulation::{Crash, Settings, SimEnv, SimRuntime, Simulation, UnsyncedWeights, World};
 use tribunal_store::wal::{self, Entry, LogImage, SnapshotStore, Wal};
+use tribunal_world_simulation::audit::DurableFiles;
 
 const N1: NodeId = NodeId(1);
 
@@ -117,7 +117,7 @@ async fn write_at_random(env: SimEnv, progress: Arc<Mutex<Progress>>) {
                     .write(&about, [Bytes::from_static(b"state")])
                     .await
                     .expect("written");
-                snapshots.keep(upto.term, upto.index, stored).await.expect("kept");
+                snapshots.keep(upto.term, upto.index, 0, stored).await.expect("kept");
                 drop(kept.drain(..=at));
                 purged = Some(upto);
                 wal.purge(upto, Box::new(|_| {})).await;

@@ -16,8 +16,6 @@ mod mappings;
 mod model;
 mod process_world;
 mod reference;
-#[cfg(not(without_aliases))]
-mod released;
 mod secrets;
 mod smoke;
 mod started_as_etcd;

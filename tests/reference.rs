@@ -88,8 +88,8 @@ fn every_key_is_described() {
             }
         }
     }
-    check("", &tribunal::runner::schema::system());
-    check("", &tribunal::runner::schema::campaign());
+    check("", &tribunal_runner::schema::system());
+    check("", &tribunal_runner::schema::campaign());
 }
 
 #[test]

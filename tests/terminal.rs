@@ -97,9 +97,7 @@ fn help_is_grouped_and_has_examples() {
             ended.out,
             ended.err
         );
-        for hidden in ["__child", "--faults", "--duration"] {
-            assert!(!ended.out.contains(hidden), "{line}: {hidden}");
-        }
+        assert!(!ended.out.contains("__child"), "{line}");
     }
 }
 
@@ -112,7 +110,7 @@ fn the_verdict_is_the_last_line() {
         ("check stale", "FAIL  "),
         ("check stale valid", "FAIL  "),
         ("check --follow stale", "FAIL  "),
-        ("simulate --seed 1 --duration 1 --faults none", "PASS  "),
+        ("simulate --seed 1 --time-limit 1 --nemesis none", "PASS  "),
         ("explore check --layer basic --nodes 1", ""),
     ] {
         let ended = project.run(line);
@@ -151,7 +149,7 @@ fn runs_are_listed_and_opened() {
     let project = Project::new();
     assert_eq!(project.run("report --open").code, 64);
     project.run("check stale");
-    project.run("run --world simulation --seed 1 --duration 1 --faults none --open");
+    project.run("run --world simulation --seed 1 --time-limit 1 --nemesis none --open");
     assert_eq!(project.opened(), project.url("runs/run/latest/report.html"));
     let index = fs::read_to_string(project.path("runs/index.html")).expect("the list of runs");
     assert!(
@@ -174,7 +172,7 @@ fn rerun_gives_the_same_verdict_from_any_directory() {
     let project = Project::new();
     for (line, name) in [
         ("check stale", "check"),
-        ("run --world simulation --seed 1 --duration 1 --faults none", "run"),
+        ("run --world simulation --seed 1 --time-limit 1 --nemesis none", "run"),
         ("explore check --layer basic --nodes 1", "explore"),
     ] {
         let first = project.run(line);
@@ -224,7 +222,7 @@ fn rerun_starts_a_recorded_program_only_with_trust() {
 #[test]
 fn check_keeps_a_violation_that_the_history_does_not_show() {
     let project = Project::new();
-    let run = project.run("run --world simulation --seed 1 --defect ack-before-quorum --duration 5");
+    let run = project.run("run --world simulation --seed 1 --defect ack-before-quorum --time-limit 5");
     assert_eq!(run.code, 1, "{}", run.out);
     let check = project.run("check runs/run/latest");
     assert!(
@@ -264,7 +262,7 @@ fn a_typo_in_any_kind_of_name_gets_a_suggestion() {
     }
     for (line, expected) in [
         ("run -w regsiter", "register"),
-        ("run --faults partiton", "partition"),
+        ("run --nemesis partiton", "partition"),
         ("run --defect ack-before-qorum", "ack-before-quorum"),
         ("run --system etdc", "etcd"),
         ("run --system reddis", "redis"),
@@ -374,7 +372,7 @@ fn rerun_and_shrink_default_to_latest_run() {
 #[test]
 fn rerun_finds_the_system_file_from_inside_the_run_directory() {
     let project = Project::new();
-    project.run("run --world simulation --seed 1 --duration 1 --faults none");
+    project.run("run --world simulation --seed 1 --time-limit 1 --nemesis none");
     // Make it look like a run of a system file.
     let dir = project.path("runs/run/latest").canonicalize().expect("a run");
     fs::remove_file(dir.join("simulation.json")).expect("removes");

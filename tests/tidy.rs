@@ -352,18 +352,6 @@ fn tests_the_backend(line: &str) -> bool {
     kinds.split_whitespace().any(|word| line.contains(word))
 }
 
-/// Returns true if a line of code uses an item that is kept only for earlier releases. A re-export is not a use.
-fn uses_compat(line: &str) -> bool {
-    let paths = "compat:: crate::plan runner::plan crate::judge super::judge runner::judge SystemUnderTest \
-                 .to_plan( record::load_plan record::apply( record::of( simulated::look simulated::run( simulated::hear";
-    let is_runners = ["use crate::", "use super::", "use tribunal_runner::"]
-        .iter()
-        .any(|start| line.starts_with(start));
-    let mut words = line.split(|c: char| !c.is_alphanumeric());
-    let imports_old_type = is_runners && words.any(|word| ["Plan", "Settings", "Defendant"].contains(&word));
-    !line.starts_with("pub use ") && (imports_old_type || paths.split_whitespace().any(|path| line.contains(path)))
-}
-
 #[test]
 fn only_backend_code_branches_on_backend() {
     // These commands start a cluster without a run, or list what each world has.
@@ -378,7 +366,6 @@ fn only_backend_code_branches_on_backend() {
     let exempt = [
         "runner/src/config/settings/groups.rs",
         "runner/src/backend/",
-        "runner/src/compat/",
         "runner/src/config/extensions/mod.rs",
     ];
     for (path, lines) in runner_code() {
@@ -390,18 +377,6 @@ fn only_backend_code_branches_on_backend() {
     assert!(tests_the_backend("if matches!(test.backend, Backend::Maelstrom(_)) {"));
     assert!(tests_the_backend("let is_described = system.file().is_some();"));
     assert!(!tests_the_backend("if spec.system.leadership == Leadership::Unknown {"));
-}
-
-#[test]
-fn product_code_does_not_use_compat_items() {
-    for (path, lines) in runner_code() {
-        if !path.contains("compat") && path != "runner/src/lib.rs" {
-            let found = lines.iter().find(|line| uses_compat(line));
-            assert_eq!(found, None, "{path}: use `Test` and `RunSpec` instead");
-        }
-    }
-    assert!(uses_compat("use crate::compat::plan::Plan;") && uses_compat("use crate::{Plan, Test};"));
-    assert!(!uses_compat("pub use crate::compat::run;") && !uses_compat("use tribunal_nemesis::Plan;"));
 }
 
 /// The layers of a crate.
@@ -427,7 +402,7 @@ const RUNNER_LAYERS: Layers = Layers {
         "batch",
         "commands",
     ],
-    api: &["lib.rs", "builder.rs", "compat"],
+    api: &["lib.rs", "builder.rs"],
 };
 
 const PROCESS_LAYERS: Layers = Layers {
@@ -461,8 +436,7 @@ impl Layers {
             let first = rest.split(|c: char| !c.is_alphanumeric() && c != '_').next();
             first.is_some_and(|first| self.order[..=layer].contains(&first))
         };
-        let is_released_path = line.starts_with("pub use crate::compat::");
-        reaches_the_root || !is_released_path && !line.split("crate::").skip(1).all(is_allowed)
+        reaches_the_root || !line.split("crate::").skip(1).all(is_allowed)
     }
 }
 
@@ -514,11 +488,7 @@ fn creates_a_pass(line: &str) -> bool {
 #[test]
 fn only_the_verdict_layer_creates_a_pass() {
     // The streaming check is an engine of the checker. Its result goes through the verdict layer like theirs.
-    let exempt = [
-        "runner/src/verdict/",
-        "runner/src/compat/",
-        "runner/src/checks/streamed.rs",
-    ];
+    let exempt = ["runner/src/verdict/", "runner/src/checks/streamed.rs"];
     for (path, lines) in runner_code() {
         if !exempt.iter().any(|part| path.starts_with(part)) {
             let mut product = lines.iter().take_while(|line| !line.ends_with("mod tests {"));

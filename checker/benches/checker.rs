@@ -15,7 +15,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tribunal_checker::budget::Budget;
-use tribunal_checker::check::entries;
+use tribunal_checker::entries;
 use tribunal_checker::generate::{
     Shape, Wrong, different_values, events_with_revisions, five_values, hundred_keys, list_transactions, revisions,
     stream, ten_lists,

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Event, Invocation, NodeId, Outcome, ProcessId, Seq, Value};
 
-use crate::consistency::{Consistency, ConsistencyModel};
+use crate::consistency::Consistency;
 use crate::guarantees::counters;
 use crate::guarantees::objects::check_objects;
 use crate::guarantees::transactions::{LONG_FORK, RW_REGISTER};
-use crate::registry::{MULTI_REGISTER_SEARCHED_MAX, check, check_under, is_kv_of_registers};
+use crate::registry::{MULTI_REGISTER_SEARCHED_MAX, check, is_kv_of_registers};
 use crate::spec::erased::{Op, PresetReader, Ret};
 use crate::spec::multi_register::{self, Part};
 use crate::spec::{CasRegister, Counter, Kv, MultiRegister, ParseOperation, Recorded, Register, Spec, fields};
@@ -58,19 +58,16 @@ pub fn write_function(specification: &str) -> Option<&'static str> {
 /// Checks `events` against a model, or else the default one. Every object starts with `initial`, or is empty if that is null.
 pub fn check_from(
     specification: &str,
-    model: Option<ConsistencyModel>,
+    model: Option<Consistency>,
     initial: Option<&Value>,
     events: &[Event],
     options: &Options,
 ) -> Result<HistoryVerdict, InitialError> {
     let options = &Options {
-        consistency: model.and_then(ConsistencyModel::basic),
+        consistency: model,
         ..options.clone()
     };
-    let from_default = |events: &[Event]| match model {
-        Some(model) => check_under(specification, model, events, options),
-        None => check(specification, events, options),
-    };
+    let from_default = |events: &[Event]| check(specification, events, options);
     // Only the registers of `multi-register` are not empty by default.
     let Some(initial) = initial.filter(|value| !value.is_null() || specification == MultiRegister::NAME) else {
         return Ok(from_default(events)?);
@@ -98,9 +95,6 @@ pub fn check_from(
         value: initial.clone(),
     })?;
     Ok(match specification {
-        Counter::NAME if model == Some(ConsistencyModel::CounterBounds) => {
-            counters::check_bounds(&reader, events, options)?
-        }
         Counter::NAME => counters::check_counter_history(&reader, events, options)?,
         // The dependencies of single operations are those of transactions.
         _ if options.consistency == Some(Consistency::Sequential) => {
@@ -134,15 +128,11 @@ fn check_multi_register(events: &[Event], initial: &Value, options: &Options) ->
             .consistency
             .is_none_or(|model| model == Consistency::Linearizable)
         && let Ok(converted) = with_initial_as_null(events, initial)
-        && let Ok(mut verdict) = check_under(RW_REGISTER, Consistency::StrictSerializable.into(), &converted, options)
+        && let Ok(mut verdict) = check(RW_REGISTER, &converted, &options.under(Consistency::StrictSerializable))
         && matches!(verdict.outcome, Outcome::Pass | Outcome::Fail)
     {
         MultiRegister::NAME.clone_into(&mut verdict.specification);
-        verdict.consistency = Consistency::Linearizable;
-        for finding in &mut verdict.findings {
-            Consistency::Linearizable.name().clone_into(&mut finding.property);
-        }
-        return Ok(explain_null(verdict, initial));
+        return Ok(explain_null(verdict.for_model(Consistency::Linearizable), initial));
     }
 
     let keys: BTreeSet<&Value> = requested_steps(events).map(|(_, (_, key, _))| key).collect();

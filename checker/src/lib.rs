@@ -51,7 +51,7 @@
 //! An indeterminate operation (the client timed out) may have taken effect at any time after its invocation, or never.
 //! A definite failure had no effect; if its value is read all the same, the finding says so.
 //!
-//! Registers, sets, queues and other common objects are built in. [`check`](fn@check) checks recorded events against one:
+//! Registers, sets, queues and other common objects are built in. [`check`] checks recorded events against one:
 //!
 //! ```
 //! use tribunal_checker::{Options, check};
@@ -81,10 +81,7 @@
 // `spec` has the specifications, `engines` the searches, `guarantees` and `etcd` the checks, `explanations` the
 // counterexamples, and `synthetic` generated histories. `verdict` defines the inputs and results of all checks, and
 // `initial` starts them from a value. `etcd/requests/mod.rs` explains how the specifications of etcd use `spec/etcd_kv/`.
-#[doc(hidden)]
-pub mod check;
-#[doc(hidden)]
-pub mod consistency;
+mod consistency;
 mod engines;
 mod etcd;
 mod explanations;
@@ -101,12 +98,14 @@ mod support;
 mod synthetic;
 mod verdict;
 
-pub use check::{CheckError, HistoryVerdict, Options, Specification, check, check_as, check_under, specifications};
-pub use consistency::{Consistency, ConsistencyModel};
+pub use consistency::Consistency;
+pub use registry::{Specification, check, check_as, specifications};
+pub use verdict::{CheckError, HistoryVerdict, Options};
 
-// These modules keep the paths under which they were released.
+// The runner, the tests and the benchmarks use these.
 #[doc(hidden)]
 pub use self::{
+    engines::entries::{Entries, entries},
     engines::{linearizability, online},
     etcd::{leases, locks, requests, revisions, watches},
     explanations::{explain, minimise},
@@ -118,29 +117,3 @@ pub use self::{
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct ReadmeDoctest;
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use judge::{JudgeError, Judgement, judge, judge_as, judge_under};
-
-/// Former name of [`check`](mod@check), with the former names of its items.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub mod judge {
-    pub use crate::check::*;
-    pub use crate::check::{
-        CheckError as JudgeError, HistoryVerdict as Judgement, check as judge, check_as as judge_as,
-        check_under as judge_under,
-    };
-}
-
-/// Former name of [`raft`], with the former names of its items.
-#[deprecated(note = "it is called `raft`; see there for `IncarnationEvents`, `Location` and `LogReader`")]
-#[doc(hidden)]
-pub mod quorum {
-    pub use crate::raft::*;
-    pub use crate::raft::{
-        IncarnationEvents as Life, Location as Held, LogReader as Witness, NoLogReader as NoWitness,
-    };
-}

@@ -6,7 +6,6 @@ use itertools::Itertools;
 use tribunal_history::Event;
 
 use crate::consistency::Consistency::{self, Invariant, Linearizable};
-use crate::consistency::ConsistencyModel;
 use crate::engines::online::{self, Follow};
 use crate::etcd::{leases, locks, requests, watches};
 use crate::guarantees::invariants::{self, Bank, CausalReverse, TotalQueue};
@@ -237,53 +236,6 @@ pub fn check_as<S: Recorded>(events: &[Event], options: &Options) -> Result<Hist
     check_objects(reader::<S>(), events, options)
 }
 
-/// Checks `events` by the specification with this name against any model, in place of [`Options::consistency`].
-pub fn check_under(
-    specification: &str,
-    model: ConsistencyModel,
-    events: &[Event],
-    options: &Options,
-) -> Result<HistoryVerdict, CheckError> {
-    let kind = match (specification, model) {
-        (_, ConsistencyModel::Basic(model)) => {
-            let consistency = Some(model);
-            return check(
-                specification,
-                events,
-                &Options {
-                    consistency,
-                    ..options.clone()
-                },
-            );
-        }
-        (Counter::NAME, ConsistencyModel::CounterBounds) => {
-            return counters::check_bounds(reader::<Counter>(), events, options);
-        }
-        (_, ConsistencyModel::CounterBounds) => None,
-        (transactions::LIST_APPEND, _) => Some(ObjectKind::Lists),
-        (transactions::RW_REGISTER | transactions::LONG_FORK, _) => Some(ObjectKind::Registers),
-        _ => None,
-    };
-    if let Some(kind) = kind {
-        return transactions::check_extended_model(kind, events, model, options);
-    }
-    // The specification names its own models when it rejects one that it does not have.
-    let other = if model == ConsistencyModel::CounterBounds {
-        Consistency::SerializableReads
-    } else {
-        model.nearest()
-    };
-    let known = match check_under(specification, other.into(), &[], options) {
-        Err(CheckError::NoSuchConsistency { known, .. }) => known,
-        result => result?.consistency.to_string(),
-    };
-    Err(CheckError::NoSuchConsistency {
-        specification: specification.to_owned(),
-        consistency: model.to_string(),
-        known,
-    })
-}
-
 /// Returns the online checker for a specification; none if there is none, so that a history can only be checked at its
 /// end.
 pub fn follow(specification: &str) -> Option<Box<dyn Follow>> {
@@ -312,7 +264,7 @@ fn check_kv(events: &[Event], options: &Options) -> Result<HistoryVerdict, Check
     }
 }
 
-/// Returns true if a history of `kv` has a compare-and-set, which its public types cannot express.
+/// Returns true if a history of `kv` has a compare-and-set, which that specification lacks.
 pub(crate) fn is_kv_of_registers(events: &[Event]) -> bool {
     let has = |function| {
         events
@@ -327,7 +279,7 @@ pub(crate) const MULTI_REGISTER_SEARCHED_MAX: usize = 200;
 
 /// Checks a history of `multi-register`: a long one by its dependencies if they confirm it, any other by a search.
 fn check_multi_register(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
-    let long = transactions::LongHistory::new(MultiRegister::NAME, options.consistency.map(ConsistencyModel::Basic));
+    let long = transactions::LongHistory::new(MultiRegister::NAME, options.consistency);
     let confirmed = long
         .filter(|_| events.len() > MULTI_REGISTER_SEARCHED_MAX)
         .and_then(|mut long| {

@@ -7,7 +7,7 @@ use tribunal_history::operation::PairError;
 use tribunal_history::text::{grouped, plural};
 use tribunal_history::{Ending, Finding, Operation, Outcome, Seq};
 
-use crate::consistency::{Consistency, ConsistencyModel};
+use crate::consistency::Consistency;
 use crate::spec::ParseOperation;
 
 /// Limits and options of a verdict.
@@ -31,6 +31,17 @@ pub struct Options {
     pub consistency: Option<Consistency>,
 }
 
+impl Options {
+    /// Returns the same limits, for a check against this model.
+    #[must_use]
+    pub fn under(&self, model: Consistency) -> Self {
+        Self {
+            consistency: Some(model),
+            ..self.clone()
+        }
+    }
+}
+
 impl Default for Options {
     /// One minute, 4 GiB, and more steps than fit into a minute.
     fn default() -> Self {
@@ -48,10 +59,11 @@ impl Default for Options {
 
 /// The verdict on a history, with its evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct HistoryVerdict {
     /// The outcome for the property that [`HistoryVerdict::consistency`] names.
     pub outcome: Outcome,
-    /// The model that the history was checked by, or the nearest basic one; see [`HistoryVerdict::model`].
+    /// The model that the history was checked by.
     pub consistency: Consistency,
     /// The specification that the history was checked by.
     pub specification: String,
@@ -73,6 +85,8 @@ pub struct HistoryVerdict {
     pub engine: String,
     /// A summary for people: the counts, or why the verdict is open and which limit to raise.
     pub detail: String,
+    /// The parts of the history that could not be checked. `detail` names them too.
+    pub unchecked: Option<String>,
     /// The findings, in the order in which they became complete; those without a narrow name come last.
     pub findings: Vec<Finding>,
 }
@@ -84,38 +98,31 @@ impl From<HistoryVerdict> for Vec<HistoryVerdict> {
 }
 
 impl HistoryVerdict {
-    /// Returns the model that the history was checked against. One that is not basic is the name of its engine.
-    pub fn model(&self) -> ConsistencyModel {
-        ConsistencyModel::named(&self.engine).unwrap_or(self.consistency.into())
-    }
-
     /// Returns the part of a passing history that could not be checked, if there is one.
-    #[doc(hidden)]
     pub fn gap(&self) -> Option<&str> {
-        let (_, gap) = self.detail.split_once(GAP).filter(|_| self.outcome == Outcome::Pass)?;
-        Some(gap)
+        self.unchecked.as_deref().filter(|_| self.outcome == Outcome::Pass)
     }
 
     /// Records a part of the history that could not be checked.
     #[doc(hidden)]
     pub fn add_gap(&mut self, gap: &str) {
-        self.detail = with_unchecked_note(&self.detail, gap);
+        let add_to = |text: &str| format!("{text}; not checked: {gap}");
+        self.detail = add_to(&self.detail);
+        self.unchecked = Some(self.unchecked.as_deref().map_or_else(|| gap.to_owned(), add_to));
     }
 
-    /// Makes this the verdict on `model`, if that is not basic.
-    pub(crate) fn for_model(mut self, model: ConsistencyModel) -> Self {
-        if model.basic().is_none() {
-            self.consistency = model.nearest();
-            self.engine = model.name().to_owned();
-            for finding in &mut self.findings {
-                finding.property = model.name().to_owned();
-            }
+    /// Makes this the verdict on `model`, for which another one has stood in.
+    pub(crate) fn for_model(mut self, model: Consistency) -> Self {
+        self.consistency = model;
+        for finding in &mut self.findings {
+            model.name().clone_into(&mut finding.property);
         }
         self
     }
 
     /// Returns a verdict that passes and has only the counts of the operations.
-    pub(crate) fn from_counts(specification: &str, consistency: Consistency, operations: &[Operation]) -> Self {
+    #[doc(hidden)]
+    pub fn from_counts(specification: &str, consistency: Consistency, operations: &[Operation]) -> Self {
         let count = |ending| operations.iter().filter(|operation| operation.ending == ending).count();
         Self {
             outcome: Outcome::Pass,
@@ -130,6 +137,7 @@ impl HistoryVerdict {
             steps: operations.len() as u64,
             engine: String::new(),
             detail: String::new(),
+            unchecked: None,
             findings: Vec::new(),
         }
     }
@@ -246,14 +254,6 @@ pub(crate) fn ensure_supported_model(
             known: known.iter().map(|model| model.name()).join(", "),
         }),
     }
-}
-
-/// Introduces a gap at the end of a verdict's detail. The released struct cannot gain a field for it.
-const GAP: &str = "; not checked: ";
-
-/// Returns a detail that names a part of the history that could not be checked.
-pub(crate) fn with_unchecked_note(detail: &str, gap: &str) -> String {
-    format!("{detail}{GAP}{gap}")
 }
 
 /// The reason why a history of objects proves nothing.

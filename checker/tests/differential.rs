@@ -8,15 +8,15 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 use tribunal_checker::Options;
-use tribunal_checker::check::{self, check};
 use tribunal_checker::linearizability::{Answer, Entry, Partition, Search, Wgl, brute, by_key, verify};
 use tribunal_checker::spec::{Many, Recorded, Register, Spec};
+use tribunal_checker::{self, check};
 use tribunal_history::operation::pair;
 use tribunal_history::{Ending, Event, Operation, Outcome};
 
 fn read(events: &[Event]) -> (Vec<Operation>, Vec<Entry<Register>>) {
     let operations = pair(events).expect("generated histories are well formed");
-    let entries = check::entries(&operations).expect("and of registers");
+    let entries = tribunal_checker::entries(&operations).expect("and of registers");
     (operations, entries.done)
 }
 

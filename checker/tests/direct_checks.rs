@@ -7,7 +7,7 @@ use tribunal_checker::linearizability::rounds::{Decision, Engine, decide};
 use tribunal_checker::linearizability::{Entry, Partition, brute};
 use tribunal_checker::minimise::minimise;
 use tribunal_checker::spec::{Counter, FifoQueue, Set, counter, fifo_queue, set};
-use tribunal_checker::{Consistency, ConsistencyModel, HistoryVerdict, Options, check, check_under};
+use tribunal_checker::{Consistency, HistoryVerdict, Options, check};
 use tribunal_history::{AnomalyClass, Completion, Event, Invocation, NodeId, Outcome, ProcessId, Seq, Value};
 
 use super::small::{HistoryOdds, rounds, small};
@@ -65,11 +65,10 @@ fn small_counter(draw: &mut Draw, operations_max: u64, least: i64) -> Vec<Entry<
 }
 
 fn check_counter_bounds(entries: &[Entry<Counter>]) -> HistoryVerdict {
-    check_under(
+    check(
         "counter",
-        ConsistencyModel::CounterBounds,
         &counter_events(entries, |index| index),
-        &Options::default(),
+        &Options::default().under(Consistency::CounterBounds),
     )
     .unwrap()
 }
@@ -147,8 +146,8 @@ fn counter_bounds_are_sound_and_find_most_violations() {
         assert!(!(is_legal && is_found), "{entries:?}");
         let whole = check("counter", &counter_events(&entries, |index| index), &Options::default()).unwrap();
         assert_eq!(
-            (whole.outcome != Outcome::Fail, whole.model()),
-            (is_legal, Consistency::Linearizable.into())
+            (whole.outcome != Outcome::Fail, whole.consistency),
+            (is_legal, Consistency::Linearizable)
         );
         illegal += u64::from(!is_legal);
         found += u64::from(is_found);
@@ -215,8 +214,8 @@ fn undecided_counter_suggests_weaker_model() {
     };
     let passed = checked(Wrong::Nothing, None);
     assert_eq!(
-        (passed.outcome, passed.model()),
-        (Outcome::Pass, ConsistencyModel::CounterBounds)
+        (passed.outcome, passed.consistency),
+        (Outcome::Pass, Consistency::CounterBounds)
     );
     assert!(
         passed.detail.contains("linearizability was not decided"),
@@ -230,8 +229,8 @@ fn undecided_counter_suggests_weaker_model() {
     for wrong in [Wrong::Stale, Wrong::Lost] {
         let failed = checked(wrong, None);
         assert_eq!(
-            (failed.outcome, failed.model()),
-            (Outcome::Fail, Consistency::Linearizable.into())
+            (failed.outcome, failed.consistency),
+            (Outcome::Fail, Consistency::Linearizable)
         );
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use tribunal_checker::generate::Draw;
 use tribunal_checker::initial::{check_from, write_function};
-use tribunal_checker::{Consistency, ConsistencyModel, Options};
+use tribunal_checker::{Consistency, Options};
 use tribunal_history::import::{Stream, initial::put_first};
 use tribunal_history::{Event, Outcome, Value};
 
@@ -17,18 +17,13 @@ fn read_table(rows: &str) -> Vec<Event> {
         .expect("a table")
 }
 
-fn outcome(
-    specification: &str,
-    model: impl Into<ConsistencyModel>,
-    initial: Option<&Value>,
-    events: &[Event],
-) -> Outcome {
+fn outcome(specification: &str, model: Consistency, initial: Option<&Value>, events: &[Event]) -> Outcome {
     let options = Options {
         time: None,
         findings_max: 1,
         ..Options::default()
     };
-    let verdict = check_from(specification, Some(model.into()), initial, events, &options).expect("well formed");
+    let verdict = check_from(specification, Some(model), initial, events, &options).expect("well formed");
     assert_ne!(verdict.outcome, Outcome::Error, "{}", verdict.detail);
     verdict.outcome
 }
@@ -91,19 +86,6 @@ fn generate_rows(specification: &str, initial: &str, draw: &mut Draw) -> String 
     rows
 }
 
-fn implies(stronger: ConsistencyModel, weaker: ConsistencyModel) -> bool {
-    use ConsistencyModel::{Basic, Causal, ReadAtomic, RepeatableRead, StrongSessionReadAtomic};
-    let basic = match (stronger, weaker) {
-        (Causal, StrongSessionReadAtomic | ReadAtomic) | (StrongSessionReadAtomic, ReadAtomic) => return true,
-        (_, Basic(weaker)) => weaker,
-        (_, ReadAtomic) => Consistency::SnapshotIsolation,
-        (_, Causal | StrongSessionReadAtomic) => Consistency::StrongSessionSnapshotIsolation,
-        (_, RepeatableRead) => Consistency::Serializable,
-        _ => return false,
-    };
-    stronger.nearest().implies(basic)
-}
-
 #[test]
 fn history_never_passes_a_model_and_fails_a_weaker_one() {
     let mut seen = BTreeSet::new();
@@ -114,9 +96,9 @@ fn history_never_passes_a_model_and_fails_a_weaker_one() {
         let rows = generate_rows(specification, if initial.is_some() { "7" } else { "nil" }, draw);
         let events = read_table(&rows);
 
-        let models = ConsistencyModel::all().filter(|model| match specification {
-            "rw-register" => model.nearest().is_of_transactions(),
-            _ => Consistency::OF_OBJECTS.contains(&model.nearest()),
+        let models = Consistency::ALL.into_iter().filter(|model| match specification {
+            "rw-register" => model.is_of_transactions(),
+            _ => Consistency::OF_OBJECTS.contains(model),
         });
         let outcomes: Vec<_> = models
             .map(|model| (model, outcome(specification, model, initial.as_ref(), &events)))
@@ -130,7 +112,7 @@ fn history_never_passes_a_model_and_fails_a_weaker_one() {
         for failed in with(Outcome::Fail) {
             for passed in with(Outcome::Pass) {
                 assert!(
-                    !implies(passed, failed),
+                    !Consistency::implies(passed, failed),
                     "seed {seed} passes {passed} and fails {failed}:\n{rows}"
                 );
                 seen.insert(failed.name());

@@ -8,12 +8,12 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use tribunal_checker::Options;
 use tribunal_checker::budget::Budget;
-use tribunal_checker::check::{self, check};
 use tribunal_checker::generate::{Shape, Wrong, hundred_keys};
 use tribunal_checker::linearizability::rounds::{Decision, decide};
 use tribunal_checker::linearizability::{brute, by_key};
 use tribunal_checker::minimise::minimise;
 use tribunal_checker::spec::Register;
+use tribunal_checker::{self, check};
 use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Outcome, Value};
 
@@ -174,7 +174,7 @@ fn shrinks_highly_concurrent_history() {
             seed: 7,
         };
         let operations = pair(&shape.history(planted).events).expect("well formed");
-        let entries = check::entries::<Register>(&operations).expect("registers");
+        let entries = tribunal_checker::entries::<Register>(&operations).expect("registers");
         let minimal = minimise(&entries.partitions()[0], 2_000_000);
         assert!(minimal.entries.len() <= 6, "{planted:?}: {minimal:#?}");
         assert_eq!(minimal.proved_again, Some(true), "{planted:?}: {minimal:#?}");
@@ -188,7 +188,10 @@ fn minimized_counterexamples_are_still_not_linearizable() {
     for round in 0..crate::support::cases(20_000) {
         let history = SmallHistoryShape::any(&mut rng, 9).history(&mut rng);
         let operations = pair(&history.events).expect("well formed");
-        for partition in check::entries::<Register>(&operations).expect("registers").partitions() {
+        for partition in tribunal_checker::entries::<Register>(&operations)
+            .expect("registers")
+            .partitions()
+        {
             if brute::try_every_order(&partition.to_vec()) {
                 continue;
             }

@@ -3,7 +3,6 @@
 use crate::support::{LongHistoryShape, Planted};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tribunal_checker::check;
 use tribunal_checker::linearizability::{Answer, Entry, Partition, Search, Wgl, brute, verify, zones};
 use tribunal_checker::spec::register::{Action, Op, Ret};
 use tribunal_checker::spec::{Register, Spec};
@@ -120,7 +119,10 @@ fn zone_engine_matches_search_on_long_histories() {
             seed,
         };
         let operations = pair(&shape.history(planted).events).expect("well formed");
-        for partition in check::entries::<Register>(&operations).expect("registers").partitions() {
+        for partition in tribunal_checker::entries::<Register>(&operations)
+            .expect("registers")
+            .partitions()
+        {
             let by_zones = zones::decide(&partition.entries).expect("all values are different");
             let by_search = Wgl::new(&partition).advance(5_000_000).expect("a short search");
             let is_legal = matches!(by_zones, Answer::Linearizable(_));

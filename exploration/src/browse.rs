@@ -16,7 +16,7 @@ impl Scope {
         let model = self.browsable_model();
         let initial = match trace.first() {
             Some(first) => State::founded(first.state.cluster.founders),
-            None => self.settings.founded(),
+            None => self.founded(),
         };
         let path = Path::from_actions(&model, initial.into(), trace.iter().map(|taken| &taken.event));
         let fragment = path.map_or_else(String::new, |path| format!("/{}", path.encode(&model)));

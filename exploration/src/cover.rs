@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use stateright::Model as _;
 
 use crate::model::Protocol;
-use crate::settings::{OutOfRange, Settings};
+use crate::scope::{OutOfRange, Scope};
 use crate::state::State;
 use crate::step::Step;
 use crate::trace::{TraceStep, tell};
@@ -36,9 +36,9 @@ struct Edge {
 ///
 /// # Errors
 /// If the bounds exceed the capacity of the model.
-pub fn cover(settings: &Settings) -> Result<TransitionCover, OutOfRange> {
-    settings.check()?;
-    let protocol = Protocol::new(settings.clone());
+pub fn cover(scope: &Scope) -> Result<TransitionCover, OutOfRange> {
+    scope.check()?;
+    let protocol = Protocol::new(scope.clone());
     let mut graph = StateGraph::from_protocol(&protocol);
     let mut traces = Vec::new();
     for index in 0..graph.edges.len() {

@@ -6,15 +6,13 @@ use std::str::FromStr;
 use tribunal_history::named_enum;
 use tribunal_history::names::UnknownName;
 
-use crate::compat::Defect;
 use crate::invariant::Invariant;
 use crate::scope::ModelLayer;
 
 named_enum! {
     /// A mistake in the protocol. If the bundled store has the same defect, it has the same name.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-    #[non_exhaustive]
-    pub enum ModelDefect[12]: (ModelLayer, Invariant, &'static str) {
+    pub enum ModelDefect: (ModelLayer, Invariant, &'static str) {
         /// A leader responds to a write once its own copy is durable.
         AckBeforeQuorum = "ack-before-quorum" => (
             ModelLayer::Core,
@@ -113,19 +111,13 @@ impl ModelDefect {
     pub fn summary(self) -> &'static str {
         self.details().2
     }
-
-    /// Returns the name that the defect had in earlier releases, if it was renamed. That name is still accepted.
-    pub fn old_name(self) -> Option<&'static str> {
-        self.released().map(Defect::name).filter(|name| *name != self.name())
-    }
 }
 
 impl FromStr for ModelDefect {
     type Err = UnknownName;
 
     fn from_str(text: &str) -> Result<Self, UnknownName> {
-        let is_named = |defect: &Self| defect.name() == text || defect.old_name() == Some(text);
-        let found = Self::EVERY.iter().copied().find(is_named);
-        found.ok_or_else(|| UnknownName::new("defect", text, Self::EVERY.iter().copied().map(Self::name)))
+        let found = Self::ALL.into_iter().find(|defect| defect.name() == text);
+        found.ok_or_else(|| UnknownName::new("defect", text, Self::ALL.map(Self::name)))
     }
 }

@@ -14,7 +14,6 @@
 #![doc(hidden)]
 
 mod browse;
-mod compat;
 mod cover;
 mod defect;
 mod event;
@@ -26,7 +25,6 @@ mod protocol;
 mod reachable;
 mod scope;
 mod search;
-mod settings;
 mod snapshots;
 mod state;
 mod state_svg;
@@ -34,16 +32,14 @@ mod step;
 mod trace;
 mod walk;
 
-pub use compat::{Counterexample, Defect, SearchResult, WalkResult, browse, explore, page, walk};
 pub use cover::{TransitionCover, cover};
 pub use defect::ModelDefect;
 pub use event::{Event, ModelState};
 pub use invariant::Invariant;
 pub use messages::Message;
 pub use model::Protocol;
-pub use scope::{ModelLayer, Scope};
+pub use scope::{ModelLayer, OutOfRange, Scope};
 pub use search::{Progress, STATE_BYTES, Search, SearchOutcome};
-pub use settings::{Layer, OutOfRange, Settings};
 pub use state::{
     ENTRIES_MAX, Entry, Log, NODES_MAX, Node, NodeIndex, NodeRenaming, Nodes, OnDisk, Read, Role, State, TERMS_MAX,
     Vote, names_of,
@@ -51,14 +47,3 @@ pub use state::{
 pub use step::Step;
 pub use trace::{TraceEvent, TraceStep, Violation, follow, possible, tell};
 pub use walk::WalkOutcome;
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{
-    NodeRenaming as Names, SearchResult as Explored, TraceStep as Taken, TransitionCover as Cover, WalkResult as Walked,
-};
-
-/// Former name of [`NodeIndex`].
-#[deprecated(note = "renamed to `NodeIndex`")]
-pub type Place = NodeIndex;

@@ -108,7 +108,7 @@ impl Scope {
     /// Adds the possible next events to `events`; some of them may change nothing.
     pub(crate) fn events(&self, state: &ModelState, events: &mut Vec<Event>) {
         let mut steps = Vec::with_capacity(STEPS_CAPACITY);
-        self.settings.steps(&state.cluster, &mut steps);
+        self.steps(&state.cluster, &mut steps);
         events.extend(steps.iter().copied().map(Event::Step));
 
         if let Some(message) = state.in_flight {
@@ -124,8 +124,7 @@ impl Scope {
     /// Returns the state after an event; `None` if nothing has changed.
     pub(crate) fn apply(&self, state: &ModelState, event: Event) -> Option<ModelState> {
         let mut transition = Transition {
-            settings: &self.settings,
-            defect: self.defect(),
+            scope: self,
             state: state.cluster,
         };
         let mut in_flight = state.in_flight;

@@ -23,7 +23,6 @@ use crate::event::{Event, ModelState};
 use crate::invariant::Invariant;
 use crate::reachable::{delayed_message_properties, reachability_properties};
 use crate::scope::Scope;
-use crate::settings::Settings;
 use crate::state::State;
 use crate::state_svg::render_svg;
 use crate::step::Step;
@@ -32,7 +31,7 @@ use crate::step::Step;
 #[derive(Clone, Debug)]
 pub struct Protocol {
     /// The bounds and possible events.
-    pub settings: Settings,
+    pub scope: Scope,
     /// True if nodes keep their names, for browsing one state after the other. This increases the number of states.
     pub keeps_names: bool,
     /// Ends a search when it is set, since no step is possible anymore.
@@ -44,9 +43,9 @@ pub struct Protocol {
 
 impl Protocol {
     /// Creates a model that is not explored yet.
-    pub fn new(settings: Settings) -> Self {
+    pub fn new(scope: Scope) -> Self {
         Self {
-            settings,
+            scope,
             keeps_names: false,
             stop: Arc::default(),
             told: Arc::default(),
@@ -58,7 +57,7 @@ impl Protocol {
         if self.keeps_names {
             return state;
         }
-        state.renamed(&state.canonical_names(self.settings.nodes))
+        state.renamed(&state.canonical_names(self.scope.nodes))
     }
 }
 
@@ -67,17 +66,17 @@ impl Model for Protocol {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        vec![self.canonicalize(self.settings.founded())]
+        vec![self.canonicalize(self.scope.founded())]
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
         if !self.stop.load(Ordering::Relaxed) {
-            self.settings.steps(state, steps);
+            self.scope.steps(state, steps);
         }
     }
 
     fn next_state(&self, state: &State, step: Step) -> Option<State> {
-        self.settings.take(state, step).map(|state| self.canonicalize(state))
+        self.scope.take(state, step).map(|state| self.canonicalize(state))
     }
 
     fn format_action(&self, step: &Step) -> String {
@@ -85,16 +84,16 @@ impl Model for Protocol {
     }
 
     fn format_step(&self, before: &State, step: Step) -> Option<String> {
-        let after = self.settings.take(before, step)?;
+        let after = self.scope.take(before, step)?;
         Some(step.sentence(before, &after))
     }
 
     fn as_svg(&self, path: Path<State, Step>) -> Option<String> {
-        Some(render_svg(&self.settings, &(*path.last_state()).into()))
+        Some(render_svg(&self.scope, &(*path.last_state()).into()))
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        cluster_properties(self, &self.settings.clone().into())
+        cluster_properties(self, &self.scope)
     }
 }
 
@@ -109,7 +108,7 @@ impl RaftModel {
     pub fn new(scope: &Scope) -> Self {
         Self {
             scope: scope.clone(),
-            protocol: Protocol::new(scope.settings.clone()),
+            protocol: Protocol::new(scope.clone()),
         }
     }
 
@@ -117,7 +116,7 @@ impl RaftModel {
         if self.protocol.keeps_names {
             return *state;
         }
-        state.renamed(&state.cluster.canonical_names(self.scope.settings.nodes))
+        state.renamed(&state.cluster.canonical_names(self.scope.nodes))
     }
 }
 
@@ -150,7 +149,7 @@ impl Model for RaftModel {
     }
 
     fn as_svg(&self, path: Path<ModelState, Event>) -> Option<String> {
-        Some(render_svg(&self.scope.settings, path.last_state()))
+        Some(render_svg(&self.scope, path.last_state()))
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -217,7 +216,7 @@ fn cluster_properties<M: ClusterModel>(model: &M, scope: &Scope) -> Vec<Property
     invariants
         .filter(|(invariant, _)| scope.exercises(*invariant))
         .map(|(invariant, holds)| Property::always(name(invariant), holds))
-        .chain(reachability_properties(&scope.settings))
+        .chain(reachability_properties(scope))
         .collect()
 }
 

@@ -1,6 +1,6 @@
 //! The transition rules of the model: Raft as the bundled store runs it.
 //!
-//! [`Settings::steps`] lists the steps that are enabled in a state, and [`Settings::take`] applies one to a copy of the
+//! [`Scope::steps`] lists the steps that are enabled in a state, and [`Scope::take`] applies one to a copy of the
 //! state. A step that breaks an invariant sets a bit in [`State::violated`]. With three nodes and disks that sync at
 //! once, three steps commit the first entry. A log is shown as the terms of its entries:
 //!
@@ -24,11 +24,11 @@
 
 use crate::defect::ModelDefect;
 use crate::invariant::Invariant;
-use crate::settings::Settings;
+use crate::scope::Scope;
 use crate::state::{Entry, Log, NODES_MAX, Node, NodeIndex, Nodes, OnDisk, Read, Role, State, Vote};
 use crate::step::Step;
 
-impl Settings {
+impl Scope {
     /// Returns the initial state of the cluster.
     pub fn founded(&self) -> State {
         State::founded(Nodes::first(self.founders))
@@ -163,8 +163,7 @@ impl Settings {
     /// Returns the state after a step; `None` if nothing has changed.
     pub fn take(&self, state: &State, step: Step) -> Option<State> {
         let mut transition = Transition {
-            settings: self,
-            defect: self.defect.map(ModelDefect::from),
+            scope: self,
             state: *state,
         };
         transition.apply_step(step);
@@ -173,7 +172,7 @@ impl Settings {
     }
 
     pub(crate) fn has_defect(&self, defect: ModelDefect) -> bool {
-        self.defect.map(ModelDefect::from) == Some(defect)
+        self.defect == Some(defect)
     }
 }
 
@@ -188,8 +187,7 @@ impl State {
 
 /// A copy of a state to which one step is being applied.
 pub(crate) struct Transition<'a> {
-    pub settings: &'a Settings,
-    pub defect: Option<ModelDefect>,
+    pub scope: &'a Scope,
     pub state: State,
 }
 
@@ -234,7 +232,7 @@ impl Transition<'_> {
     }
 
     pub fn has_defect(&self, defect: ModelDefect) -> bool {
-        self.defect == Some(defect)
+        self.scope.has_defect(defect)
     }
 
     fn record_violation(&mut self, invariant: Invariant) {
@@ -351,7 +349,7 @@ impl Transition<'_> {
     /// Records that a node has written entries. A fast disk syncs them at once, unless they wait for a snapshot.
     fn sync_if_disk_is_fast(&mut self, node: NodeIndex) {
         let own = self.state.node_mut(node);
-        if !self.settings.is_slow && own.on_disk.is_none() {
+        if !self.scope.is_slow && own.on_disk.is_none() {
             own.sync();
         }
     }
@@ -497,7 +495,7 @@ impl Transition<'_> {
             let node = self.state.node(*node);
             node.durable >= index && node.log.starts_with(&entries)
         };
-        let replicas = (0..self.settings.nodes)
+        let replicas = (0..self.scope.nodes)
             .filter(has_durable_copy)
             .fold(Nodes::default(), Nodes::with);
         self.state.voters(leader).majority_in(replicas)
@@ -507,7 +505,7 @@ impl Transition<'_> {
     fn acknowledge_writes(&mut self, leader: NodeIndex, index: u8) {
         let own = self.state.node(leader);
         // The leader's first entry is not a client's write.
-        let has_write = self.settings.has_writes && own.log.first_of(own.vote.term).is_some_and(|first| first < index);
+        let has_write = self.scope.has_writes && own.log.first_of(own.vote.term).is_some_and(|first| first < index);
         if has_write && !self.is_durable_on_quorum(leader, index) {
             self.record_violation(Invariant::AcknowledgedOnQuorum);
         }

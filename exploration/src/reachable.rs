@@ -7,7 +7,6 @@ use crate::event::ModelState;
 use crate::messages::{Body, Message};
 use crate::model::{ClusterModel, RaftModel, StatePredicate};
 use crate::scope::Scope;
-use crate::settings::Settings;
 use crate::state::{Node, NodeIndex, OnDisk, Role, State};
 
 /// A reachable event.
@@ -26,7 +25,7 @@ impl<M: ClusterModel> ReachableEvent<M> {
 }
 
 /// Returns a property for each event that the cluster must reach.
-pub(crate) fn reachability_properties<M: ClusterModel>(settings: &Settings) -> Vec<Property<M>> {
+pub(crate) fn reachability_properties<M: ClusterModel>(scope: &Scope) -> Vec<Property<M>> {
     let events: &[ReachableEvent<M>] = &[
         ReachableEvent {
             name: "a leader is elected",
@@ -37,12 +36,12 @@ pub(crate) fn reachability_properties<M: ClusterModel>(settings: &Settings) -> V
             name: "two nodes are leaders in different terms",
             // Bounds that allow no second leader test no invariant, so they must be reported as missing this event. Two
             // nodes can only lead one after the other.
-            is_possible: settings.founders != 2 || settings.terms == 1,
+            is_possible: scope.founders != 2 || scope.terms == 1,
             happens: |_, state| M::cluster(state).nodes.iter().filter(|node| node.leads()).count() > 1,
         },
         ReachableEvent {
             name: "a conflicting log is truncated",
-            is_possible: settings.founders > 2 && settings.terms > 1,
+            is_possible: scope.founders > 2 && scope.terms > 1,
             happens: |_, state| {
                 M::cluster(state)
                     .nodes
@@ -52,7 +51,7 @@ pub(crate) fn reachability_properties<M: ClusterModel>(settings: &Settings) -> V
         },
         ReachableEvent {
             name: "a leader commits an entry of an earlier leader",
-            is_possible: settings.founders > 1 && settings.terms > 1 && settings.entries > 1,
+            is_possible: scope.founders > 1 && scope.terms > 1 && scope.entries > 1,
             happens: |_, state| {
                 let terms = M::cluster(state).committed.entries().iter().map(|entry| entry.term());
                 terms.min() < last_committed_term(M::cluster(state))
@@ -69,7 +68,7 @@ pub(crate) fn reachability_properties<M: ClusterModel>(settings: &Settings) -> V
         },
         ReachableEvent {
             name: "entries are waiting to be synced",
-            is_possible: settings.is_slow,
+            is_possible: scope.is_slow,
             happens: |_, state| {
                 M::cluster(state)
                     .nodes
@@ -79,7 +78,7 @@ pub(crate) fn reachability_properties<M: ClusterModel>(settings: &Settings) -> V
         },
         ReachableEvent {
             name: "a read waits for a quorum while another leader commits",
-            is_possible: settings.has_reads && settings.founders > 2 && settings.terms > 1,
+            is_possible: scope.has_reads && scope.founders > 2 && scope.terms > 1,
             happens: |_, state| {
                 M::cluster(state)
                     .read
@@ -88,15 +87,15 @@ pub(crate) fn reachability_properties<M: ClusterModel>(settings: &Settings) -> V
         },
         ReachableEvent {
             name: "nodes disagree about the voters",
-            is_possible: settings.has_changes,
+            is_possible: scope.has_changes,
             happens: |model, state| {
-                (1..model.protocol().settings.nodes)
+                (1..model.protocol().scope.nodes)
                     .any(|node| M::cluster(state).voters(node) != M::cluster(state).voters(0))
             },
         },
         ReachableEvent {
             name: "a node takes a snapshot",
-            is_possible: settings.has_snapshots,
+            is_possible: scope.has_snapshots,
             happens: |_, state| {
                 M::cluster(state)
                     .nodes
@@ -106,17 +105,17 @@ pub(crate) fn reachability_properties<M: ClusterModel>(settings: &Settings) -> V
         },
         ReachableEvent {
             name: "a leader's snapshot is waiting to be synced",
-            is_possible: settings.has_snapshots && settings.founders > 2,
+            is_possible: scope.has_snapshots && scope.founders > 2,
             happens: |_, state| M::cluster(state).nodes.iter().any(|node| node.on_disk.is_some()),
         },
         ReachableEvent {
             name: "a snapshot replaces a conflicting log",
-            is_possible: settings.has_snapshots && settings.founders > 2 && settings.terms > 1 && settings.entries > 1,
+            is_possible: scope.has_snapshots && scope.founders > 2 && scope.terms > 1 && scope.entries > 1,
             happens: |_, state| M::cluster(state).nodes.iter().any(snapshot_replaces_conflicting_log),
         },
         ReachableEvent {
             name: "a node restarts from a snapshot",
-            is_possible: settings.has_snapshots,
+            is_possible: scope.has_snapshots,
             happens: |_, state| {
                 (0..)
                     .zip(&M::cluster(state).nodes)
@@ -147,12 +146,12 @@ pub(crate) fn delayed_message_properties(scope: &Scope) -> Vec<Property<RaftMode
         },
         ReachableEvent {
             name: "a delayed response is about to confirm a read",
-            is_possible: scope.has_delays && scope.settings.has_reads,
+            is_possible: scope.has_delays && scope.has_reads,
             happens: |_, state| response_during_read(state).is_some_and(|response| response.is_after_read),
         },
         ReachableEvent {
             name: "a response from before a read is in flight to its leader",
-            is_possible: scope.has_delays && scope.settings.has_reads,
+            is_possible: scope.has_delays && scope.has_reads,
             happens: |_, state| response_during_read(state).is_some_and(|response| !response.is_after_read),
         },
     ];

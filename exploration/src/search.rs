@@ -10,8 +10,8 @@ use stateright::{Checker, Expectation, HasDiscoveries, Model as _};
 
 use crate::invariant::Invariant;
 use crate::model::{Protocol, RaftModel};
+use crate::scope::OutOfRange;
 use crate::scope::Scope;
-use crate::settings::OutOfRange;
 use crate::state::{Nodes, State};
 use crate::trace::Violation;
 
@@ -69,7 +69,7 @@ impl Scope {
         search: Search,
         mut should_continue: impl FnMut(Progress) -> bool + Send,
     ) -> Result<SearchOutcome, OutOfRange> {
-        self.settings.check()?;
+        self.check()?;
 
         let result = search_breadth_first(self, search, &mut should_continue);
         if result.violations.is_empty() || search.threads.get() == 1 {

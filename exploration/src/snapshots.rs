@@ -13,7 +13,7 @@
 
 use crate::defect::ModelDefect;
 use crate::protocol::Transition;
-use crate::settings::Settings;
+use crate::scope::Scope;
 use crate::state::{Log, Node, NodeIndex, OnDisk};
 
 impl Node {
@@ -48,7 +48,7 @@ impl Node {
     }
 }
 
-impl Settings {
+impl Scope {
     /// Returns true if a leader's snapshot may arrive and have an effect. It may arrive late, after the follower has
     /// received the same entries.
     pub(crate) fn may_send_snapshot(&self, leader: &Node, follower: &Node) -> bool {

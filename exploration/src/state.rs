@@ -486,12 +486,6 @@ impl State {
         renamed
     }
 
-    /// The released name of [`canonical_names`](Self::canonical_names).
-    #[doc(hidden)]
-    pub fn usual_names(&self, count: u8) -> NodeRenaming {
-        self.canonical_names(count)
-    }
-
     /// Returns names under which most states that differ only in the names of nodes are equal: nodes are sorted by
     /// their data. If two nodes have the same data, but others distinguish them, equivalent states may remain
     /// different.

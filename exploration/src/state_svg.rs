@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::event::ModelState;
 use crate::invariant::Invariant;
-use crate::settings::Settings;
+use crate::scope::Scope;
 use crate::state::{NodeIndex, Role, State, names_of};
 
 const WIDTH: usize = 600;
@@ -26,9 +26,9 @@ const LEGEND: [(&str, &str); 4] = [
 ];
 
 /// Returns the state as an SVG image. It has only numbers and names of nodes, so nothing needs to be escaped.
-pub(crate) fn render_svg(settings: &Settings, state: &ModelState) -> String {
+pub(crate) fn render_svg(scope: &Scope, state: &ModelState) -> String {
     let notes = notes(state);
-    let nodes = usize::from(settings.nodes);
+    let nodes = usize::from(scope.nodes);
     let below = 30 + ROW * nodes;
     let legend_top = below + 16 + LINE * notes.len();
     let height = legend_top + 4 + LINE * LEGEND.len() / 2;
@@ -38,7 +38,7 @@ pub(crate) fn render_svg(settings: &Settings, state: &ModelState) -> String {
          <rect width='{WIDTH}' height='{height}' fill='#f7f9fa'/>"
     );
     draw_text(&mut svg, LOG, 20, "log: each number is the term of an entry");
-    for node in 0..settings.nodes {
+    for node in 0..scope.nodes {
         draw_node(&mut svg, &state.cluster, node, 30 + ROW * usize::from(node));
     }
     for (index, note) in notes.iter().enumerate() {
@@ -132,18 +132,18 @@ fn draw_text(svg: &mut String, x: usize, y: usize, text: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Layer, Step, follow};
+    use crate::{ModelLayer, Step, follow};
 
     #[test]
     fn drawing_shows_leader_and_logs() {
-        let settings = Layer::Core.settings();
+        let scope = ModelLayer::Core.scope();
         let vote = Step::Vote {
             candidate: 0,
             voter: 1,
             heard: true,
         };
-        let trace = follow(&settings, [Step::Stand { node: 0 }, vote]);
-        let svg = render_svg(&settings, &trace.last().expect("two steps").state.into());
+        let trace = follow(&scope, [Step::Stand { node: 0 }, vote]);
+        let svg = render_svg(&scope, &trace.last().expect("two steps").state.into());
         assert!(
             svg.contains("n1  leader of term 1") && svg.contains("n2  voted for n1 in term 1"),
             "{svg}"

@@ -4,7 +4,6 @@ use crate::event::{Event, ModelState};
 use crate::invariant::Invariant;
 use crate::model::Protocol;
 use crate::scope::Scope;
-use crate::settings::Settings;
 use crate::state::{NODES_MAX, NodeIndex, NodeRenaming, State};
 use crate::step::Step;
 
@@ -52,6 +51,11 @@ pub struct Violation {
 }
 
 impl Violation {
+    /// Returns the steps of the trace, or `None` if it has a delayed message.
+    pub fn steps(&self) -> Option<Vec<TraceStep>> {
+        without_delays(&self.trace)
+    }
+
     /// Returns the node that violated the invariant, if the last event shows which one did.
     pub fn culprit(&self) -> Option<NodeIndex> {
         let [.., before, last] = self.trace.as_slice() else {
@@ -108,7 +112,7 @@ impl Scope {
         let mut state = initial;
         let mut renamed = Vec::new();
         for event in events {
-            let canonical = state.cluster.canonical_names(self.settings.nodes);
+            let canonical = state.cluster.canonical_names(self.nodes);
             state = state.renamed(&canonical);
             names = canonical.undone().then(&names);
 
@@ -120,11 +124,11 @@ impl Scope {
 }
 
 /// Takes steps one after the other, from the founding of the cluster. Steps that change nothing are left out.
-pub fn follow(settings: &Settings, steps: impl IntoIterator<Item = Step>) -> Vec<TraceStep> {
-    let mut state = settings.founded();
+pub fn follow(scope: &Scope, steps: impl IntoIterator<Item = Step>) -> Vec<TraceStep> {
+    let mut state = scope.founded();
     let mut taken = Vec::new();
     for step in steps {
-        let Some(next) = settings.take(&state, step) else {
+        let Some(next) = scope.take(&state, step) else {
             continue;
         };
         taken.push(TraceStep {
@@ -138,15 +142,15 @@ pub fn follow(settings: &Settings, steps: impl IntoIterator<Item = Step>) -> Vec
 }
 
 /// Returns the steps that are possible when their turn comes, and the state to which they lead.
-pub fn possible(settings: &Settings, steps: impl IntoIterator<Item = Step>) -> (Vec<Step>, State) {
-    let mut state = settings.founded();
+pub fn possible(scope: &Scope, steps: impl IntoIterator<Item = Step>) -> (Vec<Step>, State) {
+    let mut state = scope.founded();
     let mut taken = Vec::new();
     let mut possible = Vec::new();
     for step in steps {
         possible.clear();
-        settings.steps(&state, &mut possible);
+        scope.steps(&state, &mut possible);
         if possible.contains(&step)
-            && let Some(next) = settings.take(&state, step)
+            && let Some(next) = scope.take(&state, step)
         {
             taken.push(step);
             state = next;
@@ -157,13 +161,13 @@ pub fn possible(settings: &Settings, steps: impl IntoIterator<Item = Step>) -> (
 
 /// Converts a trace with canonical node names to the names that the nodes had at the founding.
 pub fn tell(protocol: &Protocol, steps: impl IntoIterator<Item = Step>) -> Vec<TraceStep> {
-    let settings = &protocol.settings;
+    let scope = &protocol.scope;
     if protocol.keeps_names {
-        return follow(settings, steps);
+        return follow(scope, steps);
     }
 
     let events = steps.into_iter().map(Event::Step);
-    let trace = Scope::from(settings.clone()).restore_names(settings.founded().into(), events);
+    let trace = scope.restore_names(scope.founded().into(), events);
     without_delays(&trace).unwrap_or_default()
 }
 

@@ -5,8 +5,8 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::event::{Event, ModelState};
 use crate::invariant::Invariant;
+use crate::scope::OutOfRange;
 use crate::scope::Scope;
-use crate::settings::OutOfRange;
 use crate::trace::Violation;
 
 /// Result of random traces.
@@ -33,7 +33,7 @@ impl Scope {
         length: u64,
         mut should_continue: impl FnMut(&WalkOutcome) -> bool,
     ) -> Result<WalkOutcome, OutOfRange> {
-        self.settings.check()?;
+        self.check()?;
 
         let initial_states = self.initial_states();
         let mut walked = WalkOutcome::default();

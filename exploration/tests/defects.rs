@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 
-use tribunal_exploration::{Defect, ModelDefect, ModelLayer, Search, explore};
+use tribunal_exploration::{ModelDefect, ModelLayer, Search};
 
 fn search_for(defect: ModelDefect) -> Search {
     Search {
@@ -24,21 +24,9 @@ fn shortest_counterexample(defect: ModelDefect) -> Vec<String> {
 
 #[test]
 fn default_bounds_catch_every_defect() {
-    for &defect in ModelDefect::EVERY {
+    for defect in ModelDefect::ALL {
         assert!(ModelLayer::DEFAULT.contains(&defect.layer()), "{defect}");
         assert!(!shortest_counterexample(defect).is_empty(), "{defect}");
-    }
-}
-
-#[test]
-fn released_defects_keep_their_names_and_bounds() {
-    for defect in Defect::ALL {
-        assert_eq!(defect.name().parse::<ModelDefect>().ok(), Some(defect.into()));
-        let explored = explore(&defect.settings(), search_for(defect.into()), |_| true).expect("within range");
-        assert!(
-            explored.violations.iter().any(|found| found.invariant == defect.harm()),
-            "{defect}"
-        );
     }
 }
 

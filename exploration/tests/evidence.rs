@@ -6,7 +6,7 @@ use std::num::NonZeroUsize;
 
 use tribunal_exploration::evidence::{Action, Unexplained, ValidationResult, Validator, validate};
 use tribunal_exploration::{
-    Defect, Layer, Log, Node, NodeIndex, Nodes, OnDisk, Search, Settings, State, Step, TraceStep, Vote, cover, explore,
+    Log, ModelDefect, ModelLayer, Node, NodeIndex, Nodes, OnDisk, Scope, Search, State, Step, TraceStep, Vote, cover,
 };
 use tribunal_history::evidence::{Ballot, Chain, Configuration, Position, SnapshotOrigin, Stamped};
 use tribunal_history::{Evidence, Incarnation, LogIndex, MemberId, NodeId, Revision, Term};
@@ -29,21 +29,21 @@ struct Recording {
 
 impl Recording {
     /// Records the founding of a cluster, and then a trace.
-    fn of(settings: &Settings, trace: &[TraceStep]) -> Self {
+    fn of(scope: &Scope, trace: &[TraceStep]) -> Self {
         let mut recording = Self {
             said: Vec::new(),
             incarnations: [0; 5],
             applied: [0; 5],
             reads: 0,
         };
-        let mut before = settings.founded();
-        for node in 0..settings.nodes {
+        let mut before = scope.founded();
+        for node in 0..scope.nodes {
             recording.say(node, boot(node, None, None));
             recording.say(node, configured(0, 0, before.voters(node)));
             recording.persist(node, &Log::default(), 0, 0, 0);
         }
         for taken in trace {
-            recording.step(settings, &before, taken);
+            recording.step(scope, &before, taken);
             before = taken.state;
         }
         recording
@@ -54,7 +54,7 @@ impl Recording {
         self.said.push((node, Incarnation(incarnation), evidence));
     }
 
-    fn step(&mut self, settings: &Settings, before: &State, taken: &TraceStep) {
+    fn step(&mut self, scope: &Scope, before: &State, taken: &TraceStep) {
         let (acts, reached) = taken.step.between();
         if let Step::Read { leader } = taken.step {
             self.reads += 1;
@@ -85,7 +85,7 @@ impl Recording {
                 (None, None) => self.change(node, was, is, origin),
             }
         }
-        self.read(settings, before, taken);
+        self.read(scope, before, taken);
     }
 
     fn crash(&mut self, node: NodeIndex, founders: Nodes, is: &Node) {
@@ -161,7 +161,7 @@ impl Recording {
     }
 
     /// Records a linearizable read: the leader receives confirmations, and answers once it has a quorum.
-    fn read(&mut self, settings: &Settings, before: &State, taken: &TraceStep) {
+    fn read(&mut self, scope: &Scope, before: &State, taken: &TraceStep) {
         let (leader, index) = match (before.read, taken.step, taken.state.read) {
             (_, Step::Read { .. }, Some(_)) => return,
             (_, Step::Read { leader }, None) => (leader, before.node(leader).commit),
@@ -181,7 +181,7 @@ impl Recording {
             (None, ..) => return,
         };
         let leads = taken.state.node(leader);
-        if taken.state.read.is_none() && leads.leads() && settings.has_reads {
+        if taken.state.read.is_none() && leads.leads() && scope.has_reads {
             let read = Evidence::ReadIndex {
                 read: self.reads,
                 term: Term(u64::from(leads.vote.term)),
@@ -352,19 +352,20 @@ fn assert_explained(validated: &ValidationResult, trace: &[TraceStep]) {
 fn model_traces_validate_and_cover_every_action() {
     let mut taken = BTreeSet::new();
     for (layer, terms, entries) in [
-        (Layer::Basic, 3, 3),
-        (Layer::Core, 2, 2),
-        (Layer::Reads, 2, 2),
-        (Layer::Members, 2, 2),
-        (Layer::Snapshots, 2, 2),
+        (ModelLayer::Basic, 3, 3),
+        (ModelLayer::Core, 2, 2),
+        (ModelLayer::Reads, 2, 2),
+        (ModelLayer::Members, 2, 2),
+        (ModelLayer::Snapshots, 2, 2),
     ] {
-        let settings = Settings {
+        let scope = Scope {
             terms,
             entries,
-            ..layer.settings()
+            varies_founders: false,
+            ..layer.scope()
         };
-        for trace in cover(&settings).expect("within range").ways {
-            let recording = Recording::of(&settings, &trace);
+        for trace in cover(&scope).expect("within range").ways {
+            let recording = Recording::of(&scope, &trace);
             let validated = recording.validated();
             assert_explained(&validated, &trace);
             assert_eq!(validated.perhaps, 0, "a crash keeps nothing here");
@@ -376,23 +377,37 @@ fn model_traces_validate_and_cover_every_action() {
 }
 
 /// Returns the first event in the shortest trace to a defect's harm that the protocol has no step for.
-fn unexplained(defect: Defect) -> Unexplained {
-    let settings = defect.settings();
+fn unexplained(defect: ModelDefect) -> Unexplained {
+    // A recording starts with one set of voters.
+    let usual = defect.layer().scope().with_defect(Some(defect));
+    let scope = Scope {
+        founders: usual.nodes,
+        ..usual
+    };
     let search = Search {
         threads: NonZeroUsize::MIN,
         until: Some(defect.harm()),
     };
-    let explored = explore(&settings, search, |_| true).expect("within range");
+    let explored = scope.explore(search, |_| true).expect("within range");
     let violations = explored.violations.into_iter();
     let harm = violations.into_iter().find(|found| found.invariant == defect.harm());
-    let trace = harm.expect("it is found").steps;
-    let validated = Recording::of(&settings, &trace).validated();
+    let trace = harm.expect("it is found").steps().expect("no message is delayed");
+    let validated = Recording::of(&scope, &trace).validated();
     validated.first.unwrap_or_else(|| panic!("{defect} is explained"))
 }
 
 #[test]
 fn validation_locates_each_planted_defect() {
-    let named = Defect::ALL.map(|defect| {
+    let defects = [
+        ModelDefect::VoteNotSynced,
+        ModelDefect::OlderTermByCount,
+        ModelDefect::ReadWithoutQuorum,
+        ModelDefect::AckBeforeSync,
+        ModelDefect::ChangeBeforeCommit,
+        ModelDefect::ProgressMiscounted,
+        ModelDefect::StaleSnapshotInstalled,
+    ];
+    let named = defects.map(|defect| {
         let Unexplained {
             node, said, expected, ..
         } = unexplained(defect);
@@ -401,7 +416,7 @@ fn validation_locates_each_planted_defect() {
     assert_eq!(
         named,
         [
-            "vote-not-persisted: n2: it started with a vote for member 0 in term 1 and a log up to entry 0; its vote for n1 in \
+            "vote-not-synced: n2: it started with a vote for member 0 in term 1 and a log up to entry 0; its vote for n1 in \
              term 1 was durable",
             "older-term-by-count: n1: entry 1 of term 1 is committed; the leader of term 3 may only commit entries of \
              that term by counting replicas",
@@ -410,7 +425,7 @@ fn validation_locates_each_planted_defect() {
             "ack-before-sync: n1: entry 1 of term 1 is committed; no voter had it on disk by then",
             "change-before-commit: n1: entry 2 changes the membership; it has not committed an entry in term 1 yet",
             "progress-miscounted: n1: entry 1 of term 1 is committed; of the voters, only n1 had it on disk by then",
-            "snapshot-over-newer-log: n2: it truncated its log after entry 1; its entry 2 matches that of the leader of term 1",
+            "stale-snapshot-installed: n2: it truncated its log after entry 1; its entry 2 matches that of the leader of term 1",
         ]
     );
 }

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
 use tribunal_exploration::{
-    Invariant, Layer, ModelDefect, ModelLayer, Search, SearchResult, Settings, State, Step, cover, explore, follow,
-    page, walk,
+    Invariant, ModelDefect, ModelLayer, Scope, Search, SearchOutcome, State, Step, TraceEvent, cover, follow,
 };
 
 const SEARCH: Search = Search {
@@ -13,10 +12,10 @@ const SEARCH: Search = Search {
     until: None,
 };
 
-fn explored(settings: &Settings) -> SearchResult {
-    let explored = explore(settings, SEARCH, |_| true).expect("within range");
-    assert_eq!(explored.violations, [], "{settings}");
-    assert!(explored.is_complete, "{settings}");
+fn explored(scope: &Scope) -> SearchOutcome {
+    let explored = scope.explore(SEARCH, |_| true).expect("within range");
+    assert_eq!(explored.violations, [], "{scope}");
+    assert!(explored.is_complete, "{scope}");
     explored
 }
 
@@ -24,20 +23,21 @@ fn explored(settings: &Settings) -> SearchResult {
 #[test]
 fn each_layer_is_safe_and_has_expected_state_count() {
     let pinned = [
-        (Layer::Basic, 4, 4, 47_895),
-        (Layer::Core, 3, 2, 61_755),
-        (Layer::Reads, 3, 3, 64_761),
-        (Layer::Members, 3, 2, 78_367),
-        (Layer::Snapshots, 3, 2, 35_975),
+        (ModelLayer::Basic, 4, 4, 47_895),
+        (ModelLayer::Core, 3, 2, 61_755),
+        (ModelLayer::Reads, 3, 3, 64_761),
+        (ModelLayer::Members, 3, 2, 78_367),
+        (ModelLayer::Snapshots, 3, 2, 35_975),
     ];
     let mut counted = Vec::new();
     for (layer, terms, entries, _) in pinned {
-        let settings = Settings {
+        let scope = Scope {
             terms,
             entries,
-            ..layer.settings()
+            varies_founders: false,
+            ..layer.scope()
         };
-        let explored = explored(&settings);
+        let explored = explored(&scope);
         let missing: Vec<_> = explored.happened.iter().filter(|(_, happened)| !happened).collect();
         assert!(missing.is_empty(), "{layer}: {missing:?}");
         counted.push((layer, terms, entries, explored.progress.distinct));
@@ -63,7 +63,7 @@ fn delayed_messages_are_safe_and_become_stale() {
 #[test]
 fn one_term_is_too_few_for_a_stale_vote() {
     let mut scope = ModelLayer::Messages.scope();
-    scope.settings.terms = 1;
+    scope.terms = 1;
     let explored = scope.explore(SEARCH, |_| true).expect("within range");
     assert!(
         explored
@@ -77,12 +77,12 @@ fn random_walks_with_delays_fail_only_with_a_defect() {
     for nodes in [3, 5] {
         for defect in [None, Some(ModelDefect::StaleAppendTruncates)] {
             let mut scope = ModelLayer::Messages.scope().with_defect(defect);
-            scope.settings = Settings {
+            scope = Scope {
                 nodes,
                 founders: nodes,
                 terms: 5,
                 entries: 5,
-                ..scope.settings
+                ..scope
             };
             let traces = if defect.is_some() { 1_000_000 } else { 20_000 };
             let walked = scope
@@ -94,25 +94,25 @@ fn random_walks_with_delays_fail_only_with_a_defect() {
 }
 
 /// Returns a state with its usual names, as text.
-fn canonical(settings: &Settings, state: &State) -> String {
-    format!("{:?}", state.renamed(&state.canonical_names(settings.nodes)))
+fn canonical(scope: &Scope, state: &State) -> String {
+    format!("{:?}", state.renamed(&state.canonical_names(scope.nodes)))
 }
 
 /// Returns every state with its own names, and every pair of states that a step connects, with usual names: by a search
 /// that remembers whole states.
-fn explore_naively(settings: &Settings) -> (BTreeSet<String>, BTreeSet<[String; 2]>) {
+fn explore_naively(scope: &Scope) -> (BTreeSet<String>, BTreeSet<[String; 2]>) {
     let mut seen = BTreeSet::new();
     let mut pairs = BTreeSet::new();
-    let mut waiting = vec![settings.founded()];
+    let mut waiting = vec![scope.founded()];
     let mut steps = Vec::new();
     while let Some(state) = waiting.pop() {
         if !seen.insert(format!("{state:?}")) {
             continue;
         }
         steps.clear();
-        settings.steps(&state, &mut steps);
-        for next in steps.iter().filter_map(|step| settings.take(&state, *step)) {
-            pairs.insert([canonical(settings, &state), canonical(settings, &next)]);
+        scope.steps(&state, &mut steps);
+        for next in steps.iter().filter_map(|step| scope.take(&state, *step)) {
+            pairs.insert([canonical(scope, &state), canonical(scope, &next)]);
             waiting.push(next);
         }
     }
@@ -121,45 +121,45 @@ fn explore_naively(settings: &Settings) -> (BTreeSet<String>, BTreeSet<[String; 
 
 #[test]
 fn search_agrees_with_naive_exploration() {
-    let settings = Settings {
+    let scope = Scope {
         terms: 2,
         entries: 2,
-        ..Layer::Basic.settings()
+        ..ModelLayer::Basic.scope()
     };
-    let (seen, pairs) = explore_naively(&settings);
+    let (seen, pairs) = explore_naively(&scope);
     let distinct: BTreeSet<&String> = pairs.iter().flatten().collect();
     assert!(distinct.len() < seen.len() / 4, "{} of {}", distinct.len(), seen.len());
-    assert_eq!(explored(&settings).progress.distinct, distinct.len() as u64);
+    assert_eq!(explored(&scope).progress.distinct, distinct.len() as u64);
 }
 
 #[test]
 fn replay_traces_cover_every_transition() {
-    let settings = Settings {
+    let scope = Scope {
         terms: 2,
         entries: 2,
-        ..Layer::Basic.settings()
+        ..ModelLayer::Basic.scope()
     };
     let mut taken = BTreeSet::new();
-    for trace in cover(&settings).expect("within range").ways {
-        let mut before = canonical(&settings, &settings.founded());
+    for trace in cover(&scope).expect("within range").ways {
+        let mut before = canonical(&scope, &scope.founded());
         for step in trace {
-            let after = canonical(&settings, &step.state);
+            let after = canonical(&scope, &step.state);
             taken.insert([before, after.clone()]);
             before = after;
         }
     }
-    assert_eq!(taken, explore_naively(&settings).1);
+    assert_eq!(taken, explore_naively(&scope).1);
 }
 
 /// Without pre-vote more elections are possible, and no fewer.
 #[test]
 fn invariants_hold_without_pre_vote() {
-    let with = Settings {
+    let with = Scope {
         terms: 3,
         entries: 2,
-        ..Layer::Basic.settings()
+        ..ModelLayer::Basic.scope()
     };
-    let without = Settings {
+    let without = Scope {
         pre_vote: false,
         ..with.clone()
     };
@@ -168,42 +168,45 @@ fn invariants_hold_without_pre_vote() {
 
 #[test]
 fn stopped_search_is_reported_incomplete() {
-    let explored = explore(&Layer::Core.settings(), SEARCH, |_| false).expect("within range");
+    let explored = ModelLayer::Core
+        .scope()
+        .explore(SEARCH, |_| false)
+        .expect("within range");
     assert!(!explored.is_complete && explored.violations.is_empty());
 }
 
 #[test]
 fn rejects_bounds_beyond_model_capacity() {
-    let refused = |settings: Settings| settings.check().expect_err("refused").to_string();
-    let basic = Layer::Basic.settings();
+    let refused = |scope: Scope| scope.check().expect_err("refused").to_string();
+    let basic = ModelLayer::Basic.scope();
     assert_eq!(
-        refused(Settings {
+        refused(Scope {
             nodes: 6,
             ..basic.clone()
         }),
         "the number of nodes must be between 1 and 5, not 6"
     );
     assert_eq!(
-        refused(Settings {
+        refused(Scope {
             founders: 4,
             ..basic.clone()
         }),
         "the number of initial voters must be between 1 and 3, not 4"
     );
     assert_eq!(
-        refused(Settings { entries: 0, ..basic }),
+        refused(Scope { entries: 0, ..basic }),
         "the number of entries must be between 1 and 7, not 0"
     );
 }
 
 #[test]
 fn random_walks_are_safe_and_deterministic() {
-    let settings = Settings {
+    let scope = Scope {
         terms: 7,
         entries: 7,
-        ..Layer::Core.settings()
+        ..ModelLayer::Core.scope()
     };
-    let go = || walk(&settings, 7, 200, |walked| walked.ways < 200).expect("within range");
+    let go = || scope.walk(7, 200, |walked| walked.traces < 200).expect("within range");
     let walked = go();
     assert_eq!(walked.violation, None);
     assert!(walked.steps > 5_000, "{} steps", walked.steps);
@@ -213,25 +216,28 @@ fn random_walks_are_safe_and_deterministic() {
 /// Following the steps of a counterexample leads to the state in which the search ended.
 #[test]
 fn counterexample_can_be_replayed() {
-    let defect = tribunal_exploration::Defect::OlderTermByCount;
-    let settings = defect.settings();
-    let walked = walk(&settings, 1, 100, |walked| walked.ways < 1_000_000).expect("within range");
+    let scope = ModelLayer::Failovers
+        .scope()
+        .with_defect(Some(ModelDefect::OlderTermByCount));
+    let walked = scope
+        .walk(1, 100, |walked| walked.traces < 1_000_000)
+        .expect("within range");
     let violation = walked.violation.expect("found at random too");
     assert_eq!(violation.invariant, Invariant::CommitsOwnTerm);
-    let steps = violation.steps.iter().map(|taken| taken.step);
-    assert_eq!(follow(&settings, steps), violation.steps);
+    let steps = violation.steps().expect("no message is delayed");
+    assert_eq!(follow(&scope, steps.iter().map(|taken| taken.step)), steps);
 }
 
 /// The Explorer identifies a state by the indexes of the steps that lead there, among those that are possible each
 /// time.
 #[test]
 fn trace_converts_to_explorer_url() {
-    let settings = Layer::Basic.settings();
-    assert_eq!(page(&settings, 3000, &[]), "http://127.0.0.1:3000/#/steps/0");
+    let scope = ModelLayer::Basic.scope();
+    assert_eq!(scope.page(3000, &[]), "http://127.0.0.1:3000/#/steps/0");
     let mut steps = Vec::new();
-    settings.steps(&settings.founded(), &mut steps);
+    scope.steps(&scope.founded(), &mut steps);
     let second = follow(
-        &settings,
+        &scope,
         steps
             .iter()
             .copied()
@@ -242,7 +248,7 @@ fn trace_converts_to_explorer_url() {
         .position(|step| *step == second[0].step)
         .expect("it is possible");
     assert_eq!(
-        page(&settings, 3000, &second),
+        scope.page(3000, &[TraceEvent::from(&second[0])]),
         format!("http://127.0.0.1:3000/#/steps/0/{index}")
     );
 }

@@ -1,6 +1,8 @@
 //! Campaigns: many runs that are defined in one file. `campaign.json` has the plan, `runs.jsonl` a line for each
 //! finished run, and `summary.json` the results.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::record::Record;
@@ -122,7 +124,7 @@ pub struct Failure {
     pub after: Option<String>,
 }
 
-/// Results of a campaign (`summary.json`). The file also has the `rates` of the failures, which only a baseline needs.
+/// Results of a campaign (`summary.json`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CampaignSummary {
     /// Name of the campaign.
@@ -147,6 +149,41 @@ pub struct CampaignSummary {
     pub cases: Vec<CaseSummary>,
     /// Data that is missing or could not be read.
     pub problems: Vec<String>,
+    /// How often each failure has shown, over a series of campaigns. The summaries of earlier releases have none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rates: Vec<RecordedRate>,
+}
+
+impl CampaignSummary {
+    /// Returns the rate of one of its failures.
+    pub fn rate_of(&self, failure: &SeenFailure) -> Option<&RecordedRate> {
+        self.rates
+            .iter()
+            .find(|rate| rate.id == failure.id && rate.system == failure.system)
+    }
+}
+
+/// The runs with and without one failure. Only the cases that have shown it count.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RecordedRate {
+    /// The ID of the failure.
+    pub id: String,
+    /// Its system.
+    pub system: String,
+    /// The names of the cases that have shown it.
+    pub cases: BTreeSet<String>,
+    /// The number of runs with it.
+    pub failing: u64,
+    /// The number of runs from the first campaign with it to the last.
+    pub runs: u64,
+    /// The number of runs since then, until it counted as fixed.
+    pub clean: u64,
+    /// The start of the campaign since which it counts as fixed.
+    pub fixed: Option<String>,
+    /// False if the ID is that of an earlier release, in which several failures may share it.
+    #[serde(default)]
+    pub has_current_id: bool,
 }
 
 impl Record for CampaignSummary {

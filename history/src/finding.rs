@@ -275,9 +275,3 @@ impl AnomalyClass {
         self.details()
     }
 }
-
-// Names from earlier releases.
-
-/// Former name of [`Linearized`].
-#[deprecated(note = "renamed to `Linearized`")]
-pub type Placed = Linearized;

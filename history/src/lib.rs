@@ -101,8 +101,3 @@ pub use view::{CompletionView, EventView, InvocationView, ValueView};
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct ReadmeDoctest;
-
-// Names from earlier releases.
-#[expect(deprecated, reason = "kept for those who use it")]
-#[doc(hidden)]
-pub use simulated::Weather;

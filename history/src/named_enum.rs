@@ -4,27 +4,18 @@
 ///
 /// A row is `Variant = "name",`. If a type follows the enum's name, a row is `Variant = "name" => value,` and the
 /// private method `details` returns the value.
-///
-/// The length of `ALL` is part of its type. To add a variant to a released enum, write that length in brackets after the
-/// enum's name, and use `EVERY`.
-///
-/// For Tribunal's own crates; not part of the stable API.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! named_enum {
-    ($(#[$meta:meta])* pub enum $enum:ident $([$released:literal])? { $($(#[$doc:meta])* $variant:ident = $name:literal,)* }) => {
+    ($(#[$meta:meta])* pub enum $enum:ident { $($(#[$doc:meta])* $variant:ident = $name:literal,)* }) => {
         $(#[$meta])*
         pub enum $enum {
             $($(#[$doc])* $variant,)*
         }
 
         impl $enum {
-            /// All variants of the first release with this type, in the order of their declaration.
-            pub const ALL: [Self; [$($released,)? [$($name),*].len()][0]] = *Self::EVERY.first_chunk().expect("so many");
-
-            /// Also the variants that were added later.
-            #[doc(hidden)]
-            pub const EVERY: &'static [Self] = &[$(Self::$variant),*];
+            /// All variants, in the order of their declaration.
+            pub const ALL: [Self; [$($name),*].len()] = [$(Self::$variant),*];
 
             /// Returns the name in flags, files and reports.
             pub fn name(self) -> &'static str {
@@ -42,9 +33,9 @@ macro_rules! named_enum {
     };
     (
         $(#[$meta:meta])*
-        pub enum $enum:ident $([$released:literal])?: $type:ty { $($(#[$doc:meta])* $variant:ident = $name:literal => $details:expr,)* }
+        pub enum $enum:ident: $type:ty { $($(#[$doc:meta])* $variant:ident = $name:literal => $details:expr,)* }
     ) => {
-        $crate::named_enum! { $(#[$meta])* pub enum $enum $([$released])? { $($(#[$doc])* $variant = $name,)* } }
+        $crate::named_enum! { $(#[$meta])* pub enum $enum { $($(#[$doc])* $variant = $name,)* } }
 
         impl $enum {
             fn details(self) -> $type {

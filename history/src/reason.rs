@@ -1,7 +1,7 @@
 //! Reasons in [`Blocked::why`](crate::Blocked) from which a report draws a picture.
 //!
-//! The released [`Finding`] has only a sentence for each, so their form is fixed. [`Reasons::of`] reads them once, when the
-//! checker has returned a finding. From then on they are stored as data.
+//! A [`Finding`] has only a sentence for each, so their form is fixed. [`Reasons::of`] reads them once, when the checker
+//! has returned a finding. From then on they are stored as data.
 
 use std::fmt;
 

@@ -53,11 +53,15 @@ pub struct SimulatedPlan {
     pub kept: Option<BTreeMap<u32, Vec<u32>>>,
     /// The faults.
     pub schedule: Schedule,
+    /// True if partial partitions follow the faults. Version 3 has this only in the flags of `run.json`.
+    #[serde(default)]
+    pub partial_partitions: bool,
 }
 
 impl Record for SimulatedPlan {
     const FORMAT: &'static str = "tribunal-simulation";
-    const VERSION: u32 = 3;
+    const VERSION: u32 = 4;
+    const VERSION_MIN: u32 = 3;
 }
 
 /// Behaviour of the simulated environment without faults, and settings of the store. Times are in microseconds,
@@ -195,9 +199,3 @@ pub struct FailingSeed {
     /// True if a separate process gave the same result; none if there was none.
     pub confirmed: Option<bool>,
 }
-
-// Names from earlier releases.
-
-/// Former name of [`Environment`].
-#[deprecated(note = "use `Environment`")]
-pub type Weather = Environment;

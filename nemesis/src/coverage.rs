@@ -70,16 +70,11 @@ impl Coverage {
     /// was requested, and violated if none of those was tried. Kinds that were not reached in time, and those that need
     /// luck to take effect, are listed but do not decide. The detail begins with the kinds that violate the property,
     /// if any, followed by ` · all kinds: `.
-    pub fn property(&self) -> Property {
-        self.property_with(&[], &[])
-    }
-
-    /// Like [`Coverage::property`], with each of the faults `names` counted separately in `events`.
-    pub fn property_with(&self, names: &[&str], events: &[Event]) -> Property {
+    pub fn property(&self, names: &[&str], events: &[Event]) -> Property {
         self.property_and_misses(names, events).0
     }
 
-    /// Like [`Coverage::property_with`], and also returns the beginning of the detail if some faults never took effect.
+    /// Like [`Coverage::property`], and also returns the beginning of the detail if some faults never took effect.
     #[doc(hidden)]
     pub fn property_and_misses(&self, names: &[&str], events: &[Event]) -> (Property, Option<String>) {
         let kinds = self
@@ -221,7 +216,7 @@ mod tests {
             event(2, &pause(), NemesisAction::Start, ""),
             event(2, &pause(), NemesisAction::Effective, "stopped"),
         ];
-        let property = Coverage::of(&schedule, &events).property();
+        let property = Coverage::of(&schedule, &events).property(&[], &[]);
         assert_eq!(property.verdict, Outcome::Pass);
         assert_eq!(
             property.detail,
@@ -238,7 +233,7 @@ mod tests {
             event(1, &pause(), NemesisAction::Error, "no such process"),
             event(1, &pause(), NemesisAction::Stop, ""),
         ];
-        let property = Coverage::of(&schedule(&[kill(), pause()], &[]), &events).property();
+        let property = Coverage::of(&schedule(&[kill(), pause()], &[]), &events).property(&[], &[]);
         assert_eq!(property.verdict, Outcome::Fail);
         assert_eq!(
             property.detail,
@@ -255,7 +250,7 @@ mod tests {
             event(1, &pause(), NemesisAction::Error, "no such process"),
         ];
         let detail = Coverage::of(&schedule(&[kill(), pause()], &[]), &events)
-            .property()
+            .property(&[], &[])
             .detail;
         let expected =
             "never took effect: kill 0 of 1, pause 0 of 1 (no such process) · all kinds: kill 0 of 1; pause 0 of 1";
@@ -266,9 +261,12 @@ mod tests {
     fn empty_schedule_is_reported_as_not_exercised() {
         let coverage = Coverage::of(&schedule(&[kill()], &[]), &[]);
         assert_eq!(coverage.not_tried, [FaultKind::Kill], "the run ended before its step");
-        assert_eq!(coverage.property().verdict, Outcome::Fail);
-        assert_eq!(coverage.property().detail, "no fault was tried; not tried: kill");
-        let nothing = Coverage::of(&Schedule::default(), &[]).property();
+        assert_eq!(coverage.property(&[], &[]).verdict, Outcome::Fail);
+        assert_eq!(
+            coverage.property(&[], &[]).detail,
+            "no fault was tried; not tried: kill"
+        );
+        let nothing = Coverage::of(&Schedule::default(), &[]).property(&[], &[]);
         assert_eq!(
             (nothing.verdict, nothing.detail.as_str()),
             (Outcome::Vacuous, "no fault was tried")

@@ -61,11 +61,6 @@ pub use overlap::{OVERLAP_MAX, fault_name, make_room_for_overlap, overlap};
 pub use plan::Plan;
 pub use resolve::{ResolveError, View, resolve, targets};
 pub use retarget::{cover_any_node, cover_leader, make_room_for_pauses};
-pub use schedule::{draw, draw_with, together};
+pub use schedule::{draw, together};
 pub use script::Script;
 pub use target::{Effect, FaultError, NemesisRecorder, Retarget, Target};
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use drive::Driven;

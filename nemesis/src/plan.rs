@@ -180,13 +180,3 @@ pub(crate) enum DrawPurpose {
     Restarted = 8,
     SingleLink = 9,
 }
-
-// Names from earlier releases.
-
-impl Plan {
-    /// Former name of [`Plan::faulty_minority`].
-    #[deprecated(note = "renamed to `faulty_minority`")]
-    pub fn frail(&self) -> Vec<NodeId> {
-        self.faulty_minority()
-    }
-}

@@ -171,9 +171,9 @@ mod tests {
         for (seed, seconds) in (0..50).flat_map(|seed| [(seed, 15), (seed, 30)]) {
             let mut plan = Plan::new(seed, 3, kinds.clone(), Duration::from_secs(seconds));
             plan.aims_at_restarted = seed % 2 == 0;
-            let mut known = draw(&plan);
+            let mut known = draw(&plan, &[]);
             make_room_for_pauses(&mut plan);
-            let mut unknown = draw(&plan);
+            let mut unknown = draw(&plan, &[]);
             cover_leader(&mut known);
             cover_any_node(&mut unknown, 3, false);
             for kind in [Kill, Pause] {

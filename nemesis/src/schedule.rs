@@ -59,13 +59,10 @@ const DELAY_PERCENT_MAX: u64 = 10;
 
 /// Draws the schedule of `plan`: the same plan gives the same schedule. Requested kinds without a step are listed in
 /// `not_tried`.
-pub fn draw(plan: &Plan) -> Schedule {
-    draw_with(plan, &[])
-}
-
-/// Like [`draw`], with additional faults that have only a name. They come first, take turns with the other kinds
-/// afterward, and appear in the schedule as [`Injected::Named`].
-pub fn draw_with(plan: &Plan, names: &[&str]) -> Schedule {
+///
+/// `names` are additional faults that have only a name. They come first, take turns with the other kinds afterward, and
+/// appear in the schedule as [`Injected::Named`].
+pub fn draw(plan: &Plan, names: &[&str]) -> Schedule {
     assert!(plan.nodes > 0, "a cluster has nodes");
     let kinds = plan.applicable();
     let first_label = u32::from(plan.first_track) << TRACK_SHIFT;

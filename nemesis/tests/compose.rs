@@ -98,7 +98,7 @@ impl Model {
 
     fn run(&mut self, schedule: &Schedule) -> Vec<StepOutcome> {
         let stop = AtomicBool::new(false);
-        support::run(async { drive(&World::new(1), self, &Nowhere, schedule, MINUTE, &stop).await }).steps
+        support::run(async { drive(&World::new(1), self, &Nowhere, (schedule, None), None, MINUTE, &stop).await }).steps
     }
 
     /// Returns true if two active faults ever signaled the same node or cut the same link.
@@ -130,7 +130,7 @@ fn plan(seed: u64, nodes: u16, list: &str) -> Plan {
 }
 
 fn overlapping(plan: &Plan, most: u16) -> Schedule {
-    let mut schedule = draw(plan);
+    let mut schedule = draw(plan, &[]);
     overlap(&mut schedule, plan, most);
     schedule
 }
@@ -158,7 +158,7 @@ const EVERYTHING: &str = "kill,pause,load,restart,partition,link,disk,folder,clo
 fn overlapping_faults_keep_base_schedule_and_respect_limits() {
     for (seed, most) in (0..40).flat_map(|seed| [(seed, 2), (seed, 4)]) {
         let plan = plan(seed, 3 + seed as u16 % 3, EVERYTHING);
-        let alone = draw(&plan);
+        let alone = draw(&plan, &[]);
         let together = overlapping(&plan, most);
         assert!(alone.steps.iter().all(|step| together.steps.contains(step)));
         for step in &together.steps {

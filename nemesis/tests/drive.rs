@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::support::World;
 use tribunal_history::{Direction, Fault, FaultKind, NemesisAction, NodeId, Schedule, Select, Step};
-use tribunal_nemesis::drive::{AdaptiveTiming, StoreObserver, drive_with};
+use tribunal_nemesis::drive::{AdaptiveTiming, StoreObserver};
 use tribunal_nemesis::{
     Effect, Exclusion, FaultError, NemesisRecorder, NemesisResult, Plan, StepEnd, Target, draw, drive,
 };
@@ -185,7 +185,7 @@ fn run(schedule: &Schedule, habits: Habits, stop_after: Option<Duration>) -> (Ne
             });
         }
         let limit = Duration::from_secs(10);
-        let driven = drive(&world, &mut target, &diary, schedule, limit, &stop).await;
+        let driven = drive(&world, &mut target, &diary, (schedule, None), None, limit, &stop).await;
         assert_eq!(target.active, [], "something is still in force");
         (driven, diary.lines())
     })
@@ -499,7 +499,7 @@ fn generated_schedules_run_as_planned() {
             tracks,
             ..Plan::new(seed, 3, kinds, Duration::from_secs(10))
         };
-        let schedule = draw(&plan);
+        let schedule = draw(&plan, &[]);
         let habits = Habits {
             at_a_time: usize::from(tracks),
             ..Habits::default()
@@ -597,11 +597,12 @@ fn adaptive_timing_waits_bounded_time_for_writes_and_failover() {
             let mut timing = AdaptiveTiming::new(&store, seconds(15), failover_within.map(seconds))
                 .with_delay_max(seconds(delay_max));
             let stop = AtomicBool::new(false);
-            drive_with(
+            drive(
                 &world,
                 &mut target,
                 &diary,
                 (&schedule, Some(&mut timing)),
+                None,
                 seconds(10),
                 &stop,
             )

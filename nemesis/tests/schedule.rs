@@ -42,7 +42,7 @@ fn counts_by_kind(schedule: &Schedule) -> BTreeMap<FaultKind, usize> {
 /// A schedule is part of a run's identity: if this fails after an update of a library, old seeds mean other runs.
 #[test]
 fn fixed_seed_gives_golden_schedule() {
-    let lines: Vec<String> = draw(&usual_plan(7, 3, 20))
+    let lines: Vec<String> = draw(&usual_plan(7, 3, 20), &[])
         .steps
         .iter()
         .map(|step| format!("{} +{} {}", step.at_ms, step.duration_ms, step.fault))
@@ -62,9 +62,9 @@ fn fixed_seed_gives_golden_schedule() {
 #[test]
 fn plan_and_seed_determine_schedule() {
     for seed in 0..50 {
-        let bytes = draw(&usual_plan(seed, 3, 60)).to_json();
-        assert_eq!(bytes, draw(&usual_plan(seed, 3, 60)).to_json());
-        assert_ne!(bytes, draw(&usual_plan(seed + 1, 3, 60)).to_json());
+        let bytes = draw(&usual_plan(seed, 3, 60), &[]).to_json();
+        assert_eq!(bytes, draw(&usual_plan(seed, 3, 60), &[]).to_json());
+        assert_ne!(bytes, draw(&usual_plan(seed + 1, 3, 60), &[]).to_json());
     }
 }
 
@@ -72,7 +72,7 @@ fn plan_and_seed_determine_schedule() {
 fn every_fault_kind_is_scheduled_within_twenty_seconds() {
     for nodes in [2, 3, 5] {
         for seed in 0..200 {
-            let schedule = draw(&usual_plan(seed, nodes, 20));
+            let schedule = draw(&usual_plan(seed, nodes, 20), &[]);
             let counts = counts_by_kind(&schedule);
             assert_eq!(
                 counts.len(),
@@ -98,9 +98,9 @@ fn membership_grows_and_shrinks_alongside_other_faults() {
         climbs: true,
         ..others.clone()
     };
-    let both = together([&others, &changes].map(draw));
+    let both = together([&others, &changes].map(|plan| draw(plan, &[])));
     assert!(both.steps.is_sorted_by_key(|step| step.at_ms));
-    let mut apart = draw(&others);
+    let mut apart = draw(&others, &[]);
     let mut members = Vec::new();
     let mut count = 1;
     for step in &both.steps {
@@ -113,7 +113,11 @@ fn membership_grows_and_shrinks_alongside_other_faults() {
     }
     assert_eq!(members[..8], [2, 3, 4, 5, 4, 3, 2, 1]);
     apart.steps.retain(|step| both.steps.contains(step));
-    assert_eq!(apart, draw(&others), "what is drawn for the others does not change");
+    assert_eq!(
+        apart,
+        draw(&others, &[]),
+        "what is drawn for the others does not change"
+    );
     assert!(
         counts_by_kind(&apart).contains_key(&FaultKind::Isolate),
         "there will be somebody to be cut off from"
@@ -123,7 +127,7 @@ fn membership_grows_and_shrinks_alongside_other_faults() {
 #[test]
 fn single_node_gets_kills_and_pauses_but_no_isolation() {
     for seed in 0..50 {
-        let schedule = draw(&usual_plan(seed, 1, 30));
+        let schedule = draw(&usual_plan(seed, 1, 30), &[]);
         assert_eq!(
             counts_by_kind(&schedule).into_keys().collect::<Vec<_>>(),
             [FaultKind::Kill, FaultKind::Pause]
@@ -149,7 +153,7 @@ fn crash_point_lasts_at_least_half_an_interval_even_on_all_nodes() {
     for seed in 0..50 {
         let plan = plan_with_every_kind(seed, 3, 60);
         let interval = u64::try_from(plan.interval().as_millis()).expect("a short time");
-        for step in draw(&plan).steps {
+        for step in draw(&plan, &[]).steps {
             if step.fault.kind() == FaultKind::CrashAtPoint {
                 assert!(2 * step.duration_ms >= interval, "seed {seed}: {step:?}");
                 on_all += u32::from(step.fault.select() == &Select::All);
@@ -163,11 +167,14 @@ fn crash_point_lasts_at_least_half_an_interval_even_on_all_nodes() {
 fn first_bridge_fault_targets_follower() {
     let mut later = Vec::new();
     for seed in 0..20 {
-        let schedule = draw(&Plan {
-            kinds: [FaultKind::Bridge].into(),
-            aims_at_single_links: true,
-            ..usual_plan(seed, 3, 20)
-        });
+        let schedule = draw(
+            &Plan {
+                kinds: [FaultKind::Bridge].into(),
+                aims_at_single_links: true,
+                ..usual_plan(seed, 3, 20)
+            },
+            &[],
+        );
         let mut bridges = schedule.steps.iter().map(|step| step.fault.select().clone());
         assert!(matches!(bridges.next(), Some(Select::Follower { .. })), "seed {seed}");
         later.extend(bridges);
@@ -178,7 +185,7 @@ fn first_bridge_fault_targets_follower() {
 #[test]
 fn first_isolation_targets_leader_and_outlasts_election() {
     for seed in 0..100 {
-        let schedule = draw(&usual_plan(seed, 3, 20));
+        let schedule = draw(&usual_plan(seed, 3, 20), &[]);
         let isolation = schedule
             .steps
             .iter()
@@ -215,7 +222,7 @@ fn two_kills_include_a_majority_and_four_cover_all_target_types() {
     let mut first: BTreeSet<&str> = BTreeSet::new();
     for seed in 0..100 {
         let plan = Plan::new(seed, 3, [FaultKind::Kill].into(), Duration::from_secs(60));
-        let schedule = draw(&plan);
+        let schedule = draw(&plan, &[]);
         let shapes: Vec<&str> = schedule.steps.iter().map(|step| shape(step.fault.select())).collect();
         assert!(shapes.len() >= 12, "seed {seed}: {shapes:?}");
         first.insert(shapes[0]);
@@ -241,14 +248,14 @@ fn two_kills_include_a_majority_and_four_cover_all_target_types() {
 #[test]
 fn long_runs_usually_have_several_kills() {
     let few: Vec<u64> = (0..1000)
-        .filter(|seed| counts_by_kind(&draw(&usual_plan(*seed, 3, 60)))[&FaultKind::Kill] < 2)
+        .filter(|seed| counts_by_kind(&draw(&usual_plan(*seed, 3, 60), &[]))[&FaultKind::Kill] < 2)
         .collect();
     assert!(few.len() < 50, "{} of 1000 runs of 60 s have a single kill", few.len());
 }
 
 #[test]
 fn kinds_that_do_not_fit_are_listed_as_not_tried() {
-    let schedule = draw(&usual_plan(3, 3, 7));
+    let schedule = draw(&usual_plan(3, 3, 7), &[]);
     let tried: BTreeSet<FaultKind> = counts_by_kind(&schedule).into_keys().collect();
     assert_eq!(
         tried.len(),
@@ -257,7 +264,7 @@ fn kinds_that_do_not_fit_are_listed_as_not_tried() {
     );
     assert_eq!(schedule.not_tried.len(), usual_kinds().len() - tried.len());
 
-    let schedule = draw(&usual_plan(3, 3, 2));
+    let schedule = draw(&usual_plan(3, 3, 2), &[]);
     assert_eq!(
         (schedule.steps.len(), schedule.not_tried.len()),
         (0, usual_kinds().len())
@@ -266,7 +273,7 @@ fn kinds_that_do_not_fit_are_listed_as_not_tried() {
 
 #[test]
 fn no_fault_kinds_give_empty_schedule() {
-    let schedule = draw(&Plan::new(1, 3, BTreeSet::new(), Duration::from_secs(60)));
+    let schedule = draw(&Plan::new(1, 3, BTreeSet::new(), Duration::from_secs(60)), &[]);
     assert_eq!((schedule.steps.len(), schedule.not_tried.len()), (0, 0));
 }
 
@@ -277,7 +284,7 @@ fn fixed_seed_gives_golden_schedule_with_all_faults() {
         kinds: kinds_in("simulation"),
         ..plan_with_every_kind(7, 5, 30)
     };
-    let lines: Vec<String> = draw(&plan)
+    let lines: Vec<String> = draw(&plan, &[])
         .steps
         .iter()
         .take(12)
@@ -310,7 +317,7 @@ fn every_fault_kind_is_scheduled_within_a_simulated_minute() {
                 kinds: kinds_in("simulation"),
                 ..plan_with_every_kind(seed, nodes, 60)
             };
-            let kinds: BTreeSet<FaultKind> = counts_by_kind(&draw(&plan)).into_keys().collect();
+            let kinds: BTreeSet<FaultKind> = counts_by_kind(&draw(&plan, &[])).into_keys().collect();
             let missing: Vec<FaultKind> = plan.kinds.difference(&kinds).copied().collect();
             // Adding and removing a member may replace each other where one of them is impossible.
             let is_change = |kind: &FaultKind| matches!(kind, FaultKind::MemberGrow | FaultKind::MemberShrink);
@@ -326,7 +333,7 @@ fn durable_data_is_damaged_only_on_a_minority() {
         for seed in 0..50 {
             let plan = plan_with_every_kind(seed, nodes, 120);
             let mut hit: BTreeSet<NodeId> = BTreeSet::new();
-            for step in draw(&plan).steps {
+            for step in draw(&plan, &[]).steps {
                 if let FaultKind::BitRot
                 | FaultKind::LatentSector
                 | FaultKind::LyingSync
@@ -360,7 +367,7 @@ fn members_are_added_and_removed_within_bounds() {
                 ..Plan::new(seed, nodes, kinds, Duration::from_secs(120))
             };
             let mut members = nodes;
-            for step in draw(&plan).steps {
+            for step in draw(&plan, &[]).steps {
                 match step.fault {
                     Fault::MemberGrow { .. } => members += 1,
                     Fault::MemberShrink { .. } => members -= 1,
@@ -387,7 +394,7 @@ fn steps_overlap_across_tracks_but_not_within_one() {
             interval: Some(Duration::from_secs(3)),
             ..plan_with_every_kind(seed, 5, 60)
         };
-        let steps = draw(&plan).steps;
+        let steps = draw(&plan, &[]).steps;
         assert!(steps.is_sorted_by_key(|step| step.at_ms));
         overlapping += steps
             .windows(2)
@@ -419,8 +426,8 @@ proptest! {
             time_limit: Duration::from_millis(limit_ms),
             ..plan_with_every_kind(seed, nodes, 1)
         };
-        let schedule = draw(&plan);
-        prop_assert_eq!(&schedule, &draw(&plan));
+        let schedule = draw(&plan, &[]);
+        prop_assert_eq!(&schedule, &draw(&plan, &[]));
         prop_assert!(schedule.steps.is_sorted_by_key(|step| step.at_ms));
         let tried: BTreeSet<FaultKind> = schedule.steps.iter().map(|step| step.fault.kind()).collect();
         prop_assert!(tried.is_subset(&plan.applicable()));
@@ -455,7 +462,7 @@ proptest! {
             election_timeout_max: Duration::from_millis(election_ms),
             ..Plan::new(seed, nodes, requested.clone(), Duration::from_millis(limit_ms))
         };
-        let schedule = draw(&plan);
+        let schedule = draw(&plan, &[]);
         let interval = plan.interval().as_millis() as u64;
 
         let mut free = 1_000;
@@ -490,8 +497,8 @@ proptest! {
             interval: Some(Duration::from_secs(3)),
             ..usual_plan(seed, 3, seconds)
         };
-        let short = draw(&fixed(seconds));
-        let long = draw(&fixed(seconds + 30));
+        let short = draw(&fixed(seconds), &[]);
+        let long = draw(&fixed(seconds + 30), &[]);
         prop_assert_eq!(&short.steps[..], &long.steps[..short.steps.len()]);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Schedule};
-use tribunal_nemesis::drive::{StoreObserver, drive_with_walks};
+use tribunal_nemesis::drive::{StoreObserver, drive};
 use tribunal_nemesis::walk::{self, WalkLink, WalkResult, WalkRules};
 use tribunal_nemesis::{Effect, Exclusion, FaultError, NemesisRecorder, Target};
 
@@ -185,7 +185,7 @@ fn walk_with(change: impl FnOnce(&mut State)) -> (State, WalkResult) {
 
         let stop = AtomicBool::new(false);
         let mut target = store.clone();
-        let mut walk = std::pin::pin!(drive_with_walks(
+        let mut walk = std::pin::pin!(drive(
             &world,
             &mut target,
             &store,

@@ -29,7 +29,8 @@ fn main() -> ExitCode {
     ];
     for (name, (report, events)) in runs {
         let dir = Path::new(&directory).join(name);
-        let written = std::fs::create_dir_all(&dir).and_then(|()| tribunal_reports::write(&dir, &report, &events));
+        let written = std::fs::create_dir_all(&dir)
+            .and_then(|()| tribunal_reports::write(&dir, &report, &events, &[], tribunal_reports::NO_ANNOTATIONS));
         if let Err(error) = written {
             eprintln!("{}: {error}", dir.display());
             return ExitCode::from(4);

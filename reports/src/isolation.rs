@@ -30,15 +30,6 @@ const LEGEND: &str = "A number counts the examples that were found. \
 pub struct IsolationTable {
     /// The levels that were run, from the weakest to the strongest.
     pub levels: Vec<LevelResult>,
-}
-
-/// An [`IsolationTable`] with further rows for phantoms, which its own rows do not count.
-#[doc(hidden)]
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct TableWithPhantoms {
-    /// The other rows.
-    #[serde(flatten)]
-    pub table: IsolationTable,
     /// The phantoms of each level. It is empty if the workload read no ranges.
     pub phantoms: Vec<BTreeMap<Phantom, Sighting>>,
 }
@@ -79,23 +70,6 @@ impl IsolationTable {
     pub fn server(&self) -> String {
         visible(self.levels.first().map_or("", |level| &level.server))
     }
-
-    /// Returns the table for a terminal, with its legend.
-    pub fn text(&self) -> String {
-        TableWithPhantoms::from(self.clone()).text()
-    }
-
-    /// Returns the page, for a directory two levels below that of all runs.
-    pub fn page(&self) -> String {
-        TableWithPhantoms::from(self.clone()).page()
-    }
-}
-
-impl From<IsolationTable> for TableWithPhantoms {
-    fn from(table: IsolationTable) -> Self {
-        let phantoms = Vec::new();
-        Self { table, phantoms }
-    }
 }
 
 fn anomaly_cell(sighting: Option<&Sighting>) -> Cell {
@@ -106,10 +80,10 @@ fn anomaly_cell(sighting: Option<&Sighting>) -> Cell {
     }
 }
 
-impl TableWithPhantoms {
+impl IsolationTable {
     /// Returns the rows below the names of the levels, each with its title.
     fn rows(&self) -> Vec<(&'static str, Vec<Cell>)> {
-        let row = |title, cell: &dyn Fn(&LevelResult) -> Cell| (title, self.table.levels.iter().map(cell).collect());
+        let row = |title, cell: &dyn Fn(&LevelResult) -> Cell| (title, self.levels.iter().map(cell).collect());
         let mut rows = vec![
             row("promise", &|level| (level.promise.clone(), "")),
             row("verdict", &|level| {
@@ -118,7 +92,6 @@ impl TableWithPhantoms {
             row("committed transactions", &|level| (grouped(level.committed), "")),
         ];
         let seen: BTreeSet<_> = self
-            .table
             .levels
             .iter()
             .flat_map(|level| level.anomalies.keys().copied())
@@ -136,12 +109,7 @@ impl TableWithPhantoms {
 
     /// Returns the table for a terminal, with its legend.
     pub fn text(&self) -> String {
-        let names = self
-            .table
-            .levels
-            .iter()
-            .map(|level| (level.level.clone(), ""))
-            .collect();
+        let names = self.levels.iter().map(|level| (level.level.clone(), "")).collect();
         let rows: Vec<_> = [("", names)].into_iter().chain(self.rows()).collect();
         let title_width = rows.iter().map(|(title, _)| title.len()).max().unwrap_or(0);
         let width = |column: usize| rows.iter().map(|(_, cells)| cells[column].0.len()).max().unwrap_or(0);
@@ -152,13 +120,12 @@ impl TableWithPhantoms {
                 .collect();
             format!("{title:title_width$}{cells}\n")
         });
-        format!("{}\n\n{}\n{LEGEND}", self.table.server(), lines.collect::<String>())
+        format!("{}\n\n{}\n{LEGEND}", self.server(), lines.collect::<String>())
     }
 
     /// Returns the page, for a directory two levels below that of all runs.
     pub fn page(&self) -> String {
         let levels = self
-            .table
             .levels
             .iter()
             .map(|level| context! { name => level.level.clone(), run => level.run.clone() });
@@ -168,7 +135,7 @@ impl TableWithPhantoms {
         });
         let data = context! {
             style => TemplateValue::from_safe_string(html::STYLE.to_owned()),
-            server => self.table.server(),
+            server => self.server(),
             levels => TemplateValue::from_iter(levels),
             rows => TemplateValue::from_iter(rows),
             legend => LEGEND,

@@ -43,7 +43,7 @@ pub use findings::finding_lines;
 pub use findings::{FILE_OPERATIONS_FILE, FileOperationMark, FileOperationRow, TraceNode, TraceState, TraceStates};
 #[doc(hidden)]
 pub use findings::{LaneNode, LaneStep, NodeLanes, ProcessState, StepKind};
-pub use html::{Annotate, Annotation, ORIGIN_FILE, brief, html, html_with};
+pub use html::{Annotate, Annotation, NO_ANNOTATIONS, ORIGIN_FILE, brief, html};
 pub use junit::{JunitError, junit};
 pub use summary::{SUMMARY_BYTES_MAX, summary};
 pub use svg::messages::{MESSAGES_FILE, SentMessage, messages_json, messages_svg};
@@ -54,7 +54,7 @@ pub use tribunal_history::Report;
 #[doc(hidden)]
 pub use words::fault as describe_fault;
 pub use words::{failure, grouped, plural, run_outcome, verdict};
-pub use write::{RebuildError, rebuild, rebuild_annotated, write, write_annotated, write_with};
+pub use write::{RebuildError, rebuild, write};
 
 /// The note with a line for each exception that a node survived.
 pub const EXCEPTIONS_PROPERTY: &str = "survived-exceptions";

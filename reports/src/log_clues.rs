@@ -119,17 +119,3 @@ impl Warnings {
         add_excerpt(finding, WARNINGS, &Vec::from_iter(lines));
     }
 }
-
-// Names from earlier releases.
-/// Adds the [`Warnings`] to each of the first `count` findings.
-#[cfg(not(without_aliases))]
-pub fn add_warnings(report: &mut tribunal_history::Report, dir: &Path, count: usize) {
-    if let Some(fault) = report.faults.first() {
-        let warnings = Warnings::read(dir, report.run.nodes, fault.start_ns);
-        report
-            .findings
-            .iter_mut()
-            .take(count)
-            .for_each(|finding| warnings.add_to(finding));
-    }
-}

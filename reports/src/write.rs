@@ -15,35 +15,18 @@ use tribunal_history::{
     SweepSummary, jsonl,
 };
 
-use crate::html::{self, Annotate, NO_ANNOTATIONS};
+use crate::html::{self, Annotate};
 use crate::{JunitError, NodeLanes, TraceStates, campaign, junit, summary, svg};
 
 /// Writes `report.html`, `junit.xml`, `summary.md`, `findings/<n>/…` (n from 1) and `report.json` into the run
 /// directory `dir`, and returns their relative paths. They are added to the report's `files`. Findings of an earlier
 /// check that no longer exist are removed.
 ///
+/// `traces` has the steps that led to each finding, as far as there are any. They are drawn in place of operations, and
+/// stored in the findings' directories. `annotate` gives labels and model states to the operations in the timeline.
+///
 /// Returns an error, with the name of the file, if a file cannot be written, or the error of the JUnit writer.
-pub fn write(dir: &Path, report: &Report, events: &[Event]) -> io::Result<Vec<String>> {
-    write_with(dir, report, events, &[])
-}
-
-/// Like [`write()`], with the traces that led to the findings, as far as there are any. They are drawn in place of
-/// operations, and stored in the findings' directories.
-///
-/// Returns the same errors as [`write()`].
-pub fn write_with(
-    dir: &Path,
-    report: &Report,
-    events: &[Event],
-    traces: &[Option<Sequence>],
-) -> io::Result<Vec<String>> {
-    write_annotated(dir, report, events, traces, NO_ANNOTATIONS)
-}
-
-/// Like [`write_with`], with labels and model states for the operations in the page's timeline.
-///
-/// Returns the same errors as [`write()`].
-pub fn write_annotated(
+pub fn write(
     dir: &Path,
     report: &Report,
     events: &[Event],
@@ -95,12 +78,7 @@ pub fn write_annotated(
 
 /// Makes `report.html`, `junit.xml` and `summary.md` again from `report.json` and the history in the run directory
 /// `dir`, and returns their names.
-pub fn rebuild(dir: &Path) -> Result<Vec<String>, RebuildError> {
-    rebuild_annotated(dir, NO_ANNOTATIONS)
-}
-
-/// Like [`rebuild`], with labels and model states for the operations in the page's timeline.
-pub fn rebuild_annotated(dir: &Path, annotate: Annotate) -> Result<Vec<String>, RebuildError> {
+pub fn rebuild(dir: &Path, annotate: Annotate) -> Result<Vec<String>, RebuildError> {
     let report = Report::load_within(dir, "report.json")?;
     let inside = |name: &str| {
         let path = dir.join(name);

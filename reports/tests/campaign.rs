@@ -5,7 +5,7 @@ use tribunal_history::campaign::{
 };
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property, PropertyClass};
-use tribunal_reports::campaign::{annotations, junit, last_lines, markdown, page};
+use tribunal_reports::campaign::{Notes, annotations, junit, last_lines, markdown, page};
 
 /// Hostile text: it would start a command of a CI service, or end an element, a line or a string.
 const HOSTILE: &str = "</code><script>x()</script>\n::error::mine ##[add-mask]x % \u{1b}[31m ]]> | `a` @you";
@@ -54,6 +54,7 @@ fn summary(failures: Vec<SeenFailure>) -> CampaignSummary {
         detail: "counted".to_owned(),
     };
     CampaignSummary {
+        rates: Vec::new(),
         name: "nightly".to_owned(),
         block: 9,
         shard: Shard::WHOLE,
@@ -84,19 +85,22 @@ fn summary(failures: Vec<SeenFailure>) -> CampaignSummary {
 #[test]
 fn text_is_escaped_in_every_format() {
     let campaign = summary(vec![failure("linearizable/x", FailureStatus::New, HOSTILE)]);
-    let page = page(&campaign);
+    let page = page(&campaign, &Notes::default(), false);
     assert!(!page.contains("<script") && !page.contains("::error::mine\n"), "{page}");
     assert!(
         page.contains("href=\"./runs/etcd.register/javascript%3Ax-4711/report.html\""),
         "{page}"
     );
-    assert!(!markdown(&campaign).contains("<script") && !markdown(&campaign).contains("@you"));
+    assert!(
+        !markdown(&campaign, &Notes::default()).contains("<script")
+            && !markdown(&campaign, &Notes::default()).contains("@you")
+    );
     let xml = junit(&campaign).expect("it is written");
     assert!(
         !xml.contains("<script") && !xml.contains('\u{1b}') && !xml.contains("]]>"),
         "{xml}"
     );
-    for text in [annotations(&campaign), last_lines(&campaign, "out")] {
+    for text in [annotations(&campaign), last_lines(&campaign, "out", &Notes::default())] {
         assert!(!text.contains("##[") && !text.contains('\u{1b}'), "{text}");
         let own = text.lines().filter(|line| line.trim_start().starts_with("::"));
         assert!(
@@ -117,7 +121,11 @@ fn new_failures_come_first_and_accepted_ones_are_skipped() {
         failure("linearizable/c", Accepted, "accepted one"),
         failure("linearizable/d", Gone, "gone one"),
     ]);
-    for text in [page(&campaign), markdown(&campaign), last_lines(&campaign, "out")] {
+    for text in [
+        page(&campaign, &Notes::default(), false),
+        markdown(&campaign, &Notes::default()),
+        last_lines(&campaign, "out", &Notes::default()),
+    ] {
         let text = text.replace("&#x2f;", "/");
         let places: Vec<usize> = ["linearizable/a", "linearizable/b", "linearizable/c", "linearizable/d"]
             .iter()
@@ -173,7 +181,7 @@ fn each_case_has_a_verdict_and_links_to_its_failing_run() {
             ..campaign.cases[0].clone()
         });
     }
-    let page = page(&campaign);
+    let page = page(&campaign, &Notes::default(), false);
     let (_, cases) = page.split_once("id=\"cases\"").expect("the cases");
     let rows: Vec<&str> = cases.split("<a ").skip(1).collect();
     for (row, verdict) in rows.iter().zip(["FAIL", "NOT CAUGHT", "PASS"]) {
@@ -208,7 +216,7 @@ fn many_failures_stay_within_ci_limits() {
     let long = "x".repeat(5_000);
     let many = (0..500).map(|number| failure(&format!("linearizable/{number}"), FailureStatus::New, &long));
     let campaign = summary(many.collect());
-    assert!(markdown(&campaign).len() < tribunal_reports::SUMMARY_BYTES_MAX);
+    assert!(markdown(&campaign, &Notes::default()).len() < tribunal_reports::SUMMARY_BYTES_MAX);
     assert_eq!(annotations(&campaign).lines().count(), 10);
     assert!(annotations(&campaign).len() < 64_000);
 }

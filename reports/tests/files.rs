@@ -10,7 +10,7 @@ use tribunal_history::operation::pair;
 use tribunal_history::{
     DrawnOperation, Ending, Event, Finding, NodeId, Operation, Record as _, Report, Sequence, SequenceStep, jsonl,
 };
-use tribunal_reports::{TraceNode, TraceState, TraceStates, rebuild, write, write_with};
+use tribunal_reports::{TraceNode, TraceState, TraceStates, rebuild, write};
 
 /// Returns the relative paths of all files in a directory.
 fn files(dir: &Path) -> BTreeSet<String> {
@@ -34,7 +34,7 @@ fn files(dir: &Path) -> BTreeSet<String> {
 fn writes_exactly_the_listed_files() {
     let (report, events) = support::failing();
     let dir = tempfile::tempdir().expect("a directory");
-    let names = write(dir.path(), &report, &events).expect("writes");
+    let names = write(dir.path(), &report, &events, &[], tribunal_reports::NO_ANNOTATIONS).expect("writes");
     assert_eq!(names.iter().cloned().collect::<BTreeSet<_>>(), files(dir.path()));
     let saved = Report::load(&dir.path().join("report.json")).expect("reads back");
     assert_eq!(
@@ -57,10 +57,10 @@ fn writes_exactly_the_listed_files() {
 fn passing_report_removes_stale_finding_files() {
     let dir = tempfile::tempdir().expect("a directory");
     let (report, events) = support::failing();
-    write(dir.path(), &report, &events).expect("writes");
+    write(dir.path(), &report, &events, &[], tribunal_reports::NO_ANNOTATIONS).expect("writes");
     fs::write(dir.path().join("notes.txt"), "mine").expect("writes");
     let (report, events) = support::passing();
-    let mut names: BTreeSet<String> = write(dir.path(), &report, &events)
+    let mut names: BTreeSet<String> = write(dir.path(), &report, &events, &[], tribunal_reports::NO_ANNOTATIONS)
         .expect("writes")
         .into_iter()
         .collect();
@@ -91,7 +91,7 @@ fn minimal_history_has_operations_of_finding() {
     report.findings.push(support::lost_write());
     report.findings.push(cut_short);
     let dir = tempfile::tempdir().expect("a directory");
-    write(dir.path(), &report, &events).expect("writes");
+    write(dir.path(), &report, &events, &[], tribunal_reports::NO_ANNOTATIONS).expect("writes");
     for (n, finding) in (1..).zip(&report.findings) {
         let path = dir.path().join(format!("findings/{n}/minimal.jsonl"));
         let events = jsonl::read(&path).expect("a history");
@@ -118,7 +118,7 @@ fn rebuilt_report_is_identical() {
     let (report, events) = support::failing();
     let dir = tempfile::tempdir().expect("a directory");
     save_history(dir.path(), &events);
-    write(dir.path(), &report, &events).expect("writes");
+    write(dir.path(), &report, &events, &[], tribunal_reports::NO_ANNOTATIONS).expect("writes");
     let pages = ["report.html", "junit.xml", "summary.md"];
     let read = |name: &str| fs::read_to_string(dir.path().join(name)).expect("reads");
     let before = pages.map(read);
@@ -131,7 +131,10 @@ fn rebuilt_report_is_identical() {
         for name in pages {
             fs::remove_file(dir.path().join(name)).expect("removes");
         }
-        assert_eq!(rebuild(dir.path()).expect("makes it again"), pages);
+        assert_eq!(
+            rebuild(dir.path(), tribunal_reports::NO_ANNOTATIONS).expect("makes it again"),
+            pages
+        );
         assert!(pages.map(read) == before, "packed: {packed}");
     }
 }
@@ -163,7 +166,14 @@ fn trace_diagram_is_written_and_removed_with_its_finding() {
     report.run.clients = 0;
     report.findings = vec![support::violated_invariant(), support::violated_invariant()];
     let dir = tempfile::tempdir().expect("a directory");
-    let names = write_with(dir.path(), &report, &[], &[Some(hostile_trace())]).expect("writes");
+    let names = write(
+        dir.path(),
+        &report,
+        &[],
+        &[Some(hostile_trace())],
+        tribunal_reports::NO_ANNOTATIONS,
+    )
+    .expect("writes");
     assert_eq!(names.iter().cloned().collect::<BTreeSet<_>>(), files(dir.path()));
     assert!(names.contains(&"findings/1/sequence.svg".to_owned()));
     assert!(!names.contains(&"findings/2/sequence.svg".to_owned()));
@@ -173,9 +183,16 @@ fn trace_diagram_is_written_and_removed_with_its_finding() {
         before.contains("n1 loses power") && !before.contains("<script>alert"),
         "{before}"
     );
-    rebuild(dir.path()).expect("makes it again");
+    rebuild(dir.path(), tribunal_reports::NO_ANNOTATIONS).expect("makes it again");
     assert!(page() == before);
-    write(dir.path(), &support::passing().0, &[]).expect("writes");
+    write(
+        dir.path(),
+        &support::passing().0,
+        &[],
+        &[],
+        tribunal_reports::NO_ANNOTATIONS,
+    )
+    .expect("writes");
     assert!(!dir.path().join("findings").exists(), "a way goes with its finding");
 }
 
@@ -196,7 +213,14 @@ fn trace_states_are_escaped_and_shown_only_if_they_match_the_trace() {
     for count in [2, 3] {
         let states = TraceStates::new(vec![state.clone(); count]);
         fs::write(finding.join(TraceStates::FILE), states.to_json()).expect("writes");
-        write_with(dir.path(), &report, &[], &[Some(hostile_trace())]).expect("writes");
+        write(
+            dir.path(),
+            &report,
+            &[],
+            &[Some(hostile_trace())],
+            tribunal_reports::NO_ANNOTATIONS,
+        )
+        .expect("writes");
         let page = fs::read_to_string(dir.path().join("report.html")).expect("reads");
         assert_eq!(page.contains("alert(2)"), count == 2);
         assert!(!page.contains("<script>alert"));
@@ -206,14 +230,18 @@ fn trace_states_are_escaped_and_shown_only_if_they_match_the_trace() {
 #[test]
 fn rebuild_error_names_its_cause() {
     let dir = tempfile::tempdir().expect("a directory");
-    let error = rebuild(dir.path()).expect_err("nothing is there").to_string();
+    let error = rebuild(dir.path(), tribunal_reports::NO_ANNOTATIONS)
+        .expect_err("nothing is there")
+        .to_string();
     assert!(
         error.contains("report.json") && error.contains("tribunal check"),
         "{error}"
     );
     let (report, events) = support::failing();
-    write(dir.path(), &report, &events).expect("writes");
-    let error = rebuild(dir.path()).expect_err("no history is there").to_string();
+    write(dir.path(), &report, &events, &[], tribunal_reports::NO_ANNOTATIONS).expect("writes");
+    let error = rebuild(dir.path(), tribunal_reports::NO_ANNOTATIONS)
+        .expect_err("no history is there")
+        .to_string();
     assert!(error.contains("history.jsonl"), "{error}");
     save_history(dir.path(), &events);
     fs::write(
@@ -221,7 +249,9 @@ fn rebuild_error_names_its_cause() {
         "{\"format\":\"tribunal-report\",\"version\":9}",
     )
     .expect("writes");
-    let error = rebuild(dir.path()).expect_err("an unknown version").to_string();
+    let error = rebuild(dir.path(), tribunal_reports::NO_ANNOTATIONS)
+        .expect_err("an unknown version")
+        .to_string();
     assert!(error.contains("version 9"), "{error}");
 }
 
@@ -230,7 +260,7 @@ fn unwritable_directory_is_an_error() {
     let (report, events) = support::failing();
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("findings"), "in the way").expect("writes");
-    let error = write(dir.path(), &report, &events)
+    let error = write(dir.path(), &report, &events, &[], tribunal_reports::NO_ANNOTATIONS)
         .expect_err("a file is in the way")
         .to_string();
     assert!(error.contains("findings/1: "), "{error}");

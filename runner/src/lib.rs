@@ -10,7 +10,6 @@ pub mod batch;
 mod builder;
 mod checks;
 mod commands;
-mod compat;
 mod config;
 mod execution;
 mod output;
@@ -36,18 +35,18 @@ pub use self::config::{
 pub use self::execution::{Progress, Quiet, Stage};
 pub use self::output::RunError;
 pub use self::support::threads::block_on;
-// The command line uses these modules. They keep the paths under which they were released.
+// The command line uses these modules.
 #[doc(hidden)]
 pub use self::{
-    backend::process::reproduce,
+    backend::process::{bisect_divergence, reproduce},
     backend::run,
     checks::{agreement, evidence, streamed},
     commands::{bench, check, control, demo, doctor, isolation, quorum, reseed},
     config::resolve::ignored,
     config::settings,
     execution::recorder,
-    output::{report, run_dir, write_report},
-    support::{nanos, program, threads, user_program},
+    output::{recheck, report, run_dir},
+    support::{counted, grouped, nanos, program, threads, user_program},
     verdict::{outcome, sensitivity},
 };
 #[cfg(feature = "bundled")]
@@ -55,15 +54,4 @@ pub use self::{
 pub use self::{
     backend::simulation::{record, run as simulated},
     commands::{campaigns, explore, rediscover, schema, search, shrink, sweep},
-    compat::plan::{Defendant, Plan, SystemUnderTest},
-    compat::{judge, plan},
-};
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::RunConfig as Settings;
-#[doc(hidden)]
-pub use self::{
-    backend::process::bisect_divergence as narrow, checks::replica_dumps as holdings, output::recheck as again,
 };

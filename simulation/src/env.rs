@@ -129,13 +129,3 @@ impl Env for SimEnv {
         Ok(())
     }
 }
-
-// Names from earlier releases.
-
-impl SimEnv {
-    /// Former name of [`host`](Self::host).
-    #[deprecated(note = "renamed to `host`")]
-    pub fn place(&self) -> Host {
-        self.host()
-    }
-}

@@ -94,11 +94,3 @@ pub use world::World;
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{
-    CallDecision as Ruling, DurableChanges as Changed, DurableView as Durable, RARE_POINT_INTERVAL as SELDOM,
-    StopReason as Stopped, UnsyncedWeights as Unsynced, host::Host as Place,
-};

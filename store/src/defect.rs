@@ -66,9 +66,9 @@ named_enum! {
             "the leader serves reads under a lease that has no margin for clock drift",
             &[SIMULATION],
         ),
-        /// openraft's option `enable_leader_restore` is on (its default): a leader that restarts before anybody stood
-        /// for election continues to lead in its old term, with a state that lags behind what it had acknowledged, and
-        /// answers linearizable reads from it. Acts where openraft is configured (`consensus::node`).
+        /// A leader that restarts before it learns of a later term continues to lead in its old one, with a state that
+        /// lags behind what it had acknowledged, and answers linearizable reads from it. Acts in `consensus::node`, where
+        /// a member looks up the leader.
         LeaderRestore = "leader-restore" => (
             "a restarted leader resumes its term with stale state",
             &[SIMULATION],
@@ -79,7 +79,7 @@ named_enum! {
         /// A follower that gets no response to a forwarded write, because the leader died or time ran out, tells the
         /// client that the write was refused (`too many requests`), although it may take effect. Acts in
         /// `requests::write`, where writes are forwarded.
-        LostAnswerTakenForRefusal = "timeout-reported-as-failure" => (
+        TimeoutReportedAsFailure = "timeout-reported-as-failure" => (
             "a forwarded write is reported as failed if its response is lost",
             &[SIMULATION],
         ),
@@ -133,7 +133,7 @@ named_enum! {
         ),
         /// Recovery takes damage in the last segment for the end of the log: everything after it is dropped, although
         /// it was durable and others rely on it. Acts in `wal::recovery`.
-        DamageTakenForTheEnd = "recovery-stops-at-corruption" => (
+        RecoveryStopsAtCorruption = "recovery-stops-at-corruption" => (
             "recovery drops all entries after a corrupt batch",
             &[SIMULATION],
         ),
@@ -154,14 +154,14 @@ named_enum! {
         /// A member starts from its directory without checking it. If the directory was emptied, or its log was
         /// truncated or replaced by an older copy, the member votes and acknowledges as if it had never promised
         /// anything else. Acts in `consensus::node`, where the directory is opened.
-        FolderNotChecked = "data-directory-not-checked" => (
+        DataDirectoryNotChecked = "data-directory-not-checked" => (
             "a member starts from an emptied, truncated or outdated data directory",
             &[SIMULATION],
         ),
         /// A member that has applied other entries than its leader goes on as if they were the same, and keeps their
         /// effects: from then on the members differ. This requires directories that were replaced by older copies. Acts
         /// in `storage::log`, where a leader's entries are compared with the committed ones.
-        OtherPastKept = "diverged-state-kept" => (
+        DivergedStateKept = "diverged-state-kept" => (
             "a member keeps the effects of applied entries that differ from its leader's",
             &[SIMULATION],
         ),
@@ -187,7 +187,7 @@ named_enum! {
         ),
         /// The last event of each watch response is sent again in a separate response. Acts in `service::planted`,
         /// where events are sent.
-        LastEventToldTwice = "duplicate-event" => (
+        DuplicateEvent = "duplicate-event" => (
             "a watch receives the last change of each response again",
             &[PROCESS, SIMULATION],
         ),
@@ -204,7 +204,7 @@ named_enum! {
         ),
         /// A watch from the compacted revision on does not receive deletes at that revision. etcd up to 3.5.15 has this
         /// bug (issue 18089). Acts in `service::planted`.
-        CompactedDeleteNotTold = "compacted-delete-missed" => (
+        CompactedDeleteMissed = "compacted-delete-missed" => (
             "a watch that begins at the compacted revision misses its deletes",
             &[PROCESS, SIMULATION],
         ),
@@ -235,35 +235,18 @@ named_enum! {
             "a new leader revokes leases that the previous leader renewed",
             &[PROCESS, SIMULATION],
         ),
-    }
-}
-
-named_enum! {
-    /// A planted defect that stops progress, but never returns a wrong result. It is separate from
-    /// [`Defect`], which cannot gain variants.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    #[non_exhaustive]
-    pub enum TimingDefect[1]: &'static str {
         /// An append is sent in one call with a fixed timeout, and then again from its start. If it takes longer to
         /// transmit, it never succeeds. Acts in `peer::network`.
-        FixedAppendDeadline = "fixed-append-deadline" =>
+        FixedAppendDeadline = "fixed-append-deadline" => (
             "an append has a fixed deadline, so a large entry stops all writes on a slow link",
+            &[PROCESS, SIMULATION],
+        ),
         /// A leader that has lost its quorum keeps sending. The followers that it still reaches never vote, so a majority
         /// that needs one of them cannot elect a leader (openraft issue 2080). Acts in `peer::silence`.
-        OldLeaderBlocksMajority = "old-leader-blocks-majority" =>
+        OldLeaderBlocksMajority = "old-leader-blocks-majority" => (
             "a leader without a quorum keeps the followers that it reaches from electing another one",
-    }
-}
-
-impl TimingDefect {
-    /// Returns the defect with this name.
-    pub fn named(name: &str) -> Option<Self> {
-        Self::EVERY.iter().copied().find(|defect| defect.name() == name)
-    }
-
-    /// Describes the defect in one sentence.
-    pub fn summary(self) -> &'static str {
-        self.details()
+            &[PROCESS, SIMULATION],
+        ),
     }
 }
 
@@ -286,23 +269,10 @@ impl Defect {
                 | Self::VoteNotSynced
                 | Self::LostDirectorySync
                 | Self::TornRecordAccepted
-                | Self::DamageTakenForTheEnd
+                | Self::RecoveryStopsAtCorruption
                 | Self::TruncationNotLogged
-                | Self::FolderNotChecked
+                | Self::DataDirectoryNotChecked
         )
-    }
-
-    /// Returns the name that the defect had in earlier releases, if it was renamed. That name is still accepted.
-    pub fn old_name(self) -> Option<&'static str> {
-        Some(match self {
-            Self::LostAnswerTakenForRefusal => "lost-answer-taken-for-refusal",
-            Self::DamageTakenForTheEnd => "damage-taken-for-the-end",
-            Self::FolderNotChecked => "folder-not-checked",
-            Self::OtherPastKept => "other-past-kept",
-            Self::LastEventToldTwice => "last-event-told-twice",
-            Self::CompactedDeleteNotTold => "compacted-delete-not-told",
-            _ => return None,
-        })
     }
 
     /// Describes the defect in one sentence.
@@ -320,10 +290,10 @@ impl Defect {
         match self {
             Self::RefusedByOneMember | Self::CompactedReadAnswered => Some("requests"),
             Self::FutureWatchBeginsNow
-            | Self::LastEventToldTwice
+            | Self::DuplicateEvent
             | Self::EventsByKey
             | Self::RevisionSplit
-            | Self::CompactedDeleteNotTold
+            | Self::CompactedDeleteMissed
             | Self::EventsCoalesced
             | Self::ProgressAhead
             | Self::PreviousIsCurrent => Some("watch"),
@@ -348,11 +318,7 @@ pub struct UnknownDefect(String);
 
 impl fmt::Display for UnknownDefect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(defect) = TimingDefect::named(&self.0) {
-            return write!(f, "the defect {defect} needs real processes or `tribunal simulate`");
-        }
-        let names = Defect::ALL.map(Defect::name).into_iter();
-        let names = names.chain(TimingDefect::EVERY.iter().copied().map(TimingDefect::name));
+        let names = Defect::ALL.map(Defect::name);
         UnknownName::new("defect", &self.0, names).listed_as("defects").fmt(f)
     }
 }
@@ -363,7 +329,7 @@ impl FromStr for Defect {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         Self::ALL
             .into_iter()
-            .find(|defect| defect.name() == text || defect.old_name() == Some(text))
+            .find(|defect| defect.name() == text)
             .ok_or_else(|| UnknownDefect(text.to_owned()))
     }
 }
@@ -377,7 +343,6 @@ mod tests {
         for defect in Defect::ALL {
             assert_eq!(defect.name().parse(), Ok(defect));
         }
-        assert_eq!("other-past-kept".parse(), Ok(Defect::OtherPastKept));
         let error = "ack-before-snyc".parse::<Defect>().expect_err("unknown").to_string();
         assert!(error.contains("ack-before-sync"), "{error}");
     }

@@ -168,7 +168,7 @@ fn corruption_fails_recovery_unless_defect_is_planted() {
             .expect("written");
         let damaged = || disk.after(|_, bytes| bytes[at] ^= 1);
         assert!(matches!(open(damaged(), None).await, Err(WalError::Corrupt { .. })));
-        let (wal, image) = open(damaged(), Some(Defect::DamageTakenForTheEnd))
+        let (wal, image) = open(damaged(), Some(Defect::RecoveryStopsAtCorruption))
             .await
             .expect("recovers");
         assert_eq!(image.entries.len(), 1);

@@ -98,11 +98,7 @@ fn one_of_two_competing_swaps_fails_unless_defect_is_planted() {
 #[test]
 fn timed_out_write_is_indeterminate_and_sent_once_without_defect() {
     crate::group::in_virtual_time(async {
-        for defect in [
-            None,
-            Some(Defect::ForwardTwice),
-            Some(Defect::LostAnswerTakenForRefusal),
-        ] {
+        for defect in [None, Some(Defect::ForwardTwice), Some(Defect::TimeoutReportedAsFailure)] {
             let group = Group::start(defect.into_iter().collect()).await;
             let mut refused = 0;
             let mut repeated = 0;
@@ -121,7 +117,7 @@ fn timed_out_write_is_indeterminate_and_sent_once_without_defect() {
                 group.heal();
             }
             let expected = (
-                defect == Some(Defect::LostAnswerTakenForRefusal),
+                defect == Some(Defect::TimeoutReportedAsFailure),
                 defect == Some(Defect::ForwardTwice),
             );
             assert_eq!((refused > 0, repeated > 0), expected, "{defect:?}");

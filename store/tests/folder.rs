@@ -246,7 +246,7 @@ fn version_1_directory_opens_and_gains_loss_detection() {
 #[test]
 fn member_with_lost_data_directory_does_not_vote() {
     block_on(async {
-        for defect in [None, Some(Defect::FolderNotChecked)] {
+        for defect in [None, Some(Defect::DataDirectoryNotChecked)] {
             let options = Options {
                 defects: defect.into_iter().collect(),
                 ..quick()

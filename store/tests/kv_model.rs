@@ -19,6 +19,7 @@ use tribunal_proto::etcdserverpb::{
 use tribunal_proto::mvccpb::KeyValue;
 use tribunal_proto::peer::{Command, command, command_reply};
 use tribunal_store::kv::{Kv, KvError, is_read_only};
+use tribunal_store::service::RequestLimits;
 use tribunal_store::service::validate;
 
 use crate::requests::Call;
@@ -67,7 +68,9 @@ fn step(kv: &mut Kv, model: &mut Model, call: Call) -> Result<(), TestCaseError>
             );
             return Ok(());
         }
-        Call::Txn(request) if validate::txn(&request).is_err() => return Ok(()),
+        Call::Txn(request) if validate::txn(&request, RequestLimits::default().txn_operations).is_err() => {
+            return Ok(());
+        }
         Call::Txn(request) => {
             if is_read_only(&request) {
                 prop_assert_eq!(kv.read_txn(&request), model.clone().txn(&request), "{:?}", request);

@@ -121,7 +121,7 @@ fn leader_accepts_membership_change_from_earlier_version() {
         let (_group, leader, _) = start().await;
         enable_auth(&leader).await;
 
-        let without_caller = postcard::to_allocvec(&(5_000_u64, add_learner())).unwrap();
+        let without_caller = postcard::to_vec(&(5_000_u64, add_learner())).unwrap();
         PeerHandler::new(leader.clone())
             .call("member/change", without_caller.into())
             .await

@@ -16,10 +16,9 @@ use tribunal_proto::etcdserverpb::kv_client::KvClient;
 use tribunal_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use tribunal_proto::peer::auth_change::Change;
 use tribunal_proto::peer::{Command, command};
-use tribunal_store::consensus::{self, ENTRIES_KEPT, QUOTA_BYTES};
-use tribunal_store::defect::Defects;
+use tribunal_store::consensus::{self};
 use tribunal_store::kv::Kv;
-use tribunal_store::real::{DiskKind, NodeConfig, RestoreConfig, RestoreError, restore, run};
+use tribunal_store::real::{NodeConfig, RestoreConfig, RestoreError, restore, run};
 use tribunal_store::service::{AuthService, Consensus as _, MaintenanceService};
 
 use crate::against_etcd::{Etcd, free_url};
@@ -277,6 +276,7 @@ impl Cluster {
     fn restore(&self, place: usize, snapshot: &Path) -> RestoreConfig {
         let (name, urls) = self.peers[place].clone();
         RestoreConfig {
+            revision_bump: 0,
             snapshot: snapshot.to_owned(),
             data_dir: self.data_dir(place),
             name,
@@ -291,26 +291,9 @@ impl Cluster {
         let (name, urls) = self.peers[place].clone();
         let client_urls = vec![self.clients[place].clone()];
         NodeConfig {
-            name,
-            data_dir: self.data_dir(place),
-            listen_client_urls: client_urls.clone(),
-            advertise_client_urls: client_urls,
-            listen_peer_urls: urls.clone(),
-            advertise_peer_urls: urls,
             initial_cluster: self.peers.clone(),
-            joins: false,
-            forces_new_cluster: false,
             cluster_token: TOKEN.to_owned(),
-            heartbeat_ms: 100,
-            election_ms: 1_000,
-            snapshot_count: 100_000,
-            entries_kept: ENTRIES_KEPT,
-            quota_bytes: QUOTA_BYTES,
-            disk: DiskKind::Real,
-            defects: Defects::new(),
-            evidence: None,
-            incarnation: 0,
-            seed: None,
+            ..NodeConfig::alone(&name, self.data_dir(place), client_urls, urls)
         }
     }
 }

@@ -126,7 +126,7 @@ async fn permission_checks_match_etcd() {
         ..UserSettings::default()
     };
     let node = group.leader().await;
-    let router = api::router_with(node, || Duration::ZERO, WatchSettings::default(), users);
+    let router = api::router(node, || Duration::ZERO, WatchSettings::default(), users);
     let mut ours = Clients::new(router);
     ours.prepare().await;
     let etcd = Etcd::start_release("3.7.4");

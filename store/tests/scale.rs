@@ -137,7 +137,7 @@ fn large_responses_are_built_on_another_thread() {
         let group = Group::steady(1, Options::default()).await;
         let node = &group.nodes[0];
         fill(node).await;
-        let routes = api::router(node.clone(), || Duration::ZERO);
+        let routes = api::router(node.clone(), || Duration::ZERO, Default::default(), Default::default());
         let mut client = KvClient::new(routes.clone());
         let few = pb::RangeRequest {
             limit: 10,

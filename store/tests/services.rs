@@ -125,7 +125,12 @@ impl Consensus for Single {
 impl Single {
     /// The services, with a clock that stands at 100 s.
     fn routes(&self) -> Routes {
-        api::router(self.clone(), || Duration::from_secs(100))
+        api::router(
+            self.clone(),
+            || Duration::from_secs(100),
+            Default::default(),
+            Default::default(),
+        )
     }
 
     fn kv(&self) -> KvClient<Routes> {

@@ -14,7 +14,8 @@ const LONG: Duration = Duration::from_secs(60);
 const PIECE: &str = "raft/append-piece";
 
 async fn status_of(node: &Node<MemberEnv>, path: &str) -> StatusCode {
-    let router = api::router(node.clone(), || Duration::ZERO).into_axum_router();
+    let router =
+        api::router(node.clone(), || Duration::ZERO, Default::default(), Default::default()).into_axum_router();
     let request = Request::get(path).body(Body::empty()).expect("a request");
     router.oneshot(request).await.expect("a response").status()
 }

@@ -76,7 +76,7 @@ impl Api {
             token_ttl: Duration::from_secs(3600),
             ..UserSettings::default()
         };
-        Self(api::router_with(
+        Self(api::router(
             node.clone(),
             group.clock(),
             WatchSettings::default(),

@@ -197,7 +197,7 @@ async fn auth_responses_match_etcd_for_every_user() {
         credentials: Some(Arc::new(Credentials::new(4))),
         ..UserSettings::default()
     };
-    let router = api::router_with(state.clone(), || Duration::ZERO, WatchSettings::default(), users);
+    let router = api::router(state.clone(), || Duration::ZERO, WatchSettings::default(), users);
     let mut ours = Store::new(router);
     let mut theirs = Store::new(etcd.connect().await);
     let mut permitted = 0;

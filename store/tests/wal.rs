@@ -502,10 +502,10 @@ fn snapshot_round_trips_and_rejects_corruption() {
         let chunks = |text: &'static str| text.split(' ').map(|word| Bytes::from_static(word.as_bytes()));
         for (index, text) in [(5, "old"), (16, "new and longer")] {
             let stored = store.write(b"meta", chunks(text)).await.expect("writes");
-            store.keep(Term(1), LogIndex(index), stored).await.expect("keeps");
+            store.keep(Term(1), LogIndex(index), 0, stored).await.expect("keeps");
         }
         let late = store.write(b"late", chunks("late")).await.expect("writes");
-        store.keep(Term(1), LogIndex(7), late).await.expect("is removed");
+        store.keep(Term(1), LogIndex(7), 0, late).await.expect("is removed");
         let paths = env.disk.paths();
         assert_eq!(paths.len(), 1, "only the newest is kept: {paths:?}");
         for env in [env.clone(), MemoryEnv::on(env.disk.after(|_, _| {}))] {

@@ -138,7 +138,7 @@ fn live(disk: DiskKind, folder: &Path, incarnation: u32, there: SocketAddr, down
     std::fs::create_dir_all(&data).expect("a folder");
     let url = |address: SocketAddr| vec![format!("http://{address}")];
     let peers = [(THERE, url(there)), (DOWN, url(down))];
-    let transport = GrpcTransport::start(HERE, incarnation, peers, ELECTION);
+    let transport = GrpcTransport::start(HERE, incarnation, peers, ELECTION, None);
     let evidence = EvidenceFile::create(&evidence_of(folder, incarnation)).expect("a file");
     let seed = 20_261_126;
     RealEnv::new(

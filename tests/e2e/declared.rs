@@ -12,7 +12,7 @@ use crate::reference_store::{python, tribunal};
 const RUN: &str = "run --system toy/store.toml --nodes 1 --nemesis none --disk real --time-limit 2s --keys 1 \
                    --concurrency 2 --op-timeout 20s --min-ok 1 --seed 1 --no-sensitivity --json";
 
-const DOCTOR: &str = "doctor --system toy/store.toml --op-timeout 3s";
+const DOCTOR: &str = "doctor toy/store.toml --op-timeout 3s";
 
 /// The last statement of a write in the toy store.
 const ACKNOWLEDGE: &str = "return \"OK\"";

@@ -33,7 +33,7 @@ fn read(dir: &TempDir, name: &str) -> String {
 
 #[test]
 fn lost_write_names_unsynced_file_without_secrets() {
-    if let Err(reason) = tribunal::world::process::try_own_disks(crate::support::program().as_ref()) {
+    if let Err(reason) = tribunal_world_process::try_own_disks(crate::support::program().as_ref()) {
         return crate::support::skip(reason);
     }
     let Some(dir) = store() else { return };

@@ -124,7 +124,7 @@ fn doctor_spares_foreign_server() {
 
 #[test]
 fn crash_test_spares_foreign_server() {
-    if tribunal::world::process::try_own_disks(program().as_ref()).is_err() {
+    if tribunal_world_process::try_own_disks(program().as_ref()).is_err() {
         return crate::support::skip("crash tests need FUSE");
     }
     take_port_during_start("crash-test --jobs 1", DECLARED_CLIENT, 0);

@@ -18,7 +18,7 @@ const SHORT_RUN: &str = "run --nemesis none --time-limit 2s --rate 20 --min-ok 1
 const PROBING_RUN: &str = "run --nemesis none --time-limit 500ms --concurrency 1 --min-ok 1";
 
 fn store_with_disks(more: &str) -> Option<TempDir> {
-    tribunal::world::process::try_own_disks(program().as_ref())
+    tribunal_world_process::try_own_disks(program().as_ref())
         .map_err(skip)
         .ok()?;
     copy_store(more)

@@ -19,10 +19,10 @@ const FALL_BEHIND: &str = r#"
 /// Returns the quoted path of Python, or `None` if the machine has no recent one.
 pub(crate) fn python() -> Option<String> {
     // The wrapper of a version manager would take more CPU time than the store, so look up the interpreter behind it.
-    let script = "import sys; assert sys.version_info >= (3, 10); print(sys.executable)";
+    let script = "import sys; assert sys.version_info >= (3, 15); print(sys.executable)";
     let output = Command::new("python3").args(["-c", script]).output();
     let Some(output) = output.ok().filter(|output| output.status.success()) else {
-        skip("the reference store needs Python 3.10 or later");
+        skip("the reference store needs Python 3.15 or later");
         return None;
     };
     Some(format!("'{}'", String::from_utf8_lossy(&output.stdout).trim()))

@@ -133,7 +133,7 @@ fn doctor_omits_password_and_excluded_kill() {
 #[test]
 #[ignore = "full tier: two commands with real clusters"]
 fn crash_test_and_search_omit_password() {
-    if let Err(reason) = tribunal::world::process::try_own_disks(program().as_ref()) {
+    if let Err(reason) = tribunal_world_process::try_own_disks(program().as_ref()) {
         return skip(&reason);
     }
     let project = Project::new();

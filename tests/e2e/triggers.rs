@@ -7,8 +7,8 @@ use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use tribunal::world::process::try_own_disks;
 use tribunal_history::{FaultKind, Outcome, Property, Record as _, Report};
+use tribunal_world_process::try_own_disks;
 
 use crate::support;
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpgid};
-use tribunal::world::process::{CANNOT_EXECUTE, Child, ExitStatus, Launch, NOT_FOUND, Process, Spawner, WorldError};
+use tribunal_world_process::{CANNOT_EXECUTE, Child, ExitStatus, Launch, NOT_FOUND, Process, Spawner, WorldError};
 
 use crate::process_world::{eventually, tribunal};
 

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
-use tribunal::world::process::{Child, Launch, SpawnOptions, Spawner, try_own_disks};
 use tribunal_disk::{Control, Faults, Held, Matcher, Trap};
+use tribunal_world_process::{Child, Launch, SpawnOptions, Spawner, try_own_disks};
 
 use crate::process_world::{eventually, tribunal};
 

@@ -8,9 +8,9 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
-use tribunal::world::process::{Addresses, BlockedTraffic, LinkConfig, LinkEnd, Links, Process};
 use tribunal_history::{Fault, LinkEffect, NodeId, Select};
 use tribunal_nemesis::links::pairs;
+use tribunal_world_process::{Addresses, BlockedTraffic, LinkConfig, LinkEnd, Links, Process};
 
 use crate::process_world::{BOUND, eventually};
 

@@ -205,8 +205,3 @@ pub trait Client: Send + 'static {
         )))
     }
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::ServiceResponse as Served;

@@ -155,6 +155,9 @@ pub struct Profile {
     pub slowdown: f64,
     /// True if every write adds an element that stays, and every read returns all elements.
     pub is_grow_only_set: bool,
+    /// True if all clients replace a key at the same moment, once it has had enough writes.
+    #[doc(hidden)]
+    pub rotates_keys: bool,
     /// True if every node must serve a write and a read after the faults have ended. Turn it off if a correct system may
     /// reject these operations.
     pub checks_liveness: bool,
@@ -220,6 +223,7 @@ impl Default for Profile {
             isolates_divergence: false,
             slowdown: 1.0,
             is_grow_only_set: false,
+            rotates_keys: false,
             checks_liveness: true,
             recovery_time: Duration::ZERO,
             needs_final_reads: true,

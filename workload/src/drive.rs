@@ -49,17 +49,8 @@ pub struct ClientReport {
 }
 
 /// Performs operations of `generator` for `limit`, or until told to stop, at exponentially distributed gaps. Ends at
-/// most one operation timeout after its time is over.
+/// most one operation timeout after its time is over. Starts no operation while `is_paused` returns true.
 pub async fn work<E: Env, C: Client, R: Recorder>(
-    worker: Worker<'_, E, C, R>,
-    generator: &mut dyn Generator,
-    limit: Duration,
-) -> ClientReport {
-    work_with_pauses(worker, generator, limit, || false).await
-}
-
-/// Like [`work`], but starts no operation while `is_paused` returns true.
-pub async fn work_with_pauses<E: Env, C: Client, R: Recorder>(
     worker: Worker<'_, E, C, R>,
     generator: &mut dyn Generator,
     limit: Duration,

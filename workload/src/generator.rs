@@ -8,18 +8,10 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_history::{Cause, Value, named_enum};
 use tribunal_proto::etcdserverpb as pb;
 
-use crate::append::{Append, AppendSettings};
 use crate::classify::Access;
 use crate::client::{Call, Response, Service, ServiceResponse};
 use crate::etcd::call_access;
-use crate::kubernetes::Kubernetes;
-use crate::lease::Leases;
-use crate::lock::Locks;
-use crate::messages::{MessageSettings, Messages};
 use crate::recorder::Completion;
-use crate::register::{Register, RegisterSettings};
-use crate::requests::Requests;
-use crate::watch::Watches;
 use crate::write_kind::WriteKind;
 
 /// An operation as it is recorded, with its first request, which is usually the only one.
@@ -230,8 +222,9 @@ pub(crate) fn key_name(number: impl Display) -> String {
 }
 
 named_enum! {
-    /// The workloads.
+    /// The built-in workloads.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    #[non_exhaustive]
     pub enum Workload: &'static str {
         /// Independent registers: read, write, compare-and-set.
         Register = "register" => "reads, writes and compare-and-sets of unique values on independent keys",
@@ -262,6 +255,12 @@ named_enum! {
         UniqueIds = "unique-ids" => "generates IDs, which must be unique (needs a system file)",
         /// Bank accounts with a constant total.
         Bank = "bank" => "transfers money between accounts and checks that the total is constant (needs a system file)",
+        /// Logs with offsets and consumer groups.
+        Log = "log" => "appends to logs, and reads them from an offset or as a consumer group (needs a system file)",
+        /// Objects that a listing must show.
+        Listing = "listing" => "creates and deletes objects, and lists them after each change (needs a system file)",
+        /// Transactions over registers. Unlike those of `Append`, they overwrite values without reading them.
+        RwRegister = "rw-register" => "transactions that write and read registers",
     }
 }
 
@@ -284,39 +283,13 @@ impl Workload {
             Self::Counter => "counter",
             Self::Queue => "total-queue",
             Self::UniqueIds => "unique-ids",
-            Self::Bank => "bank",
+            Self::Bank | Self::Log | Self::Listing | Self::RwRegister => self.name(),
         }
     }
 
     /// Returns whether clients of etcd's API can run it.
     pub fn is_for_etcd(self) -> bool {
-        !matches!(
-            self,
-            Self::Set | Self::Counter | Self::Queue | Self::UniqueIds | Self::Bank
-        )
-    }
-
-    /// Returns the generator for one client of etcd's API, or for message clients if etcd's API cannot run the
-    /// workload.
-    pub fn generator(self, settings: &RegisterSettings, lane: ClientIndex) -> Box<dyn Generator> {
-        match self {
-            Self::Register => Box::new(Register::new(settings.clone(), lane)),
-            Self::Append => {
-                let settings = AppendSettings {
-                    keys: settings.keys,
-                    ..AppendSettings::default()
-                };
-                Box::new(Append::new(settings, lane))
-            }
-            Self::Requests => Box::new(Requests::new(settings.keys, lane)),
-            Self::Lease => Box::new(Leases::new()),
-            Self::Watch => Box::new(Watches::new(settings.keys, lane)),
-            Self::Lock => Box::new(Locks::new(lane)),
-            Self::Kubernetes => Box::new(Kubernetes::new(settings.keys, lane)),
-            Self::Set | Self::Counter | Self::Queue | Self::UniqueIds | Self::Bank => {
-                Box::new(Messages::new(self, MessageSettings::default(), lane))
-            }
-        }
+        matches!(self, Self::Register | Self::Append) || self.functions().is_empty()
     }
 }
 
@@ -337,11 +310,6 @@ impl FromStr for Workload {
             .ok_or_else(|| ParseWorkload { name: text.to_owned() })
     }
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::ClientIndex as Lane;
 
 #[cfg(test)]
 mod tests {

@@ -45,7 +45,6 @@ pub mod requests;
 mod roles;
 mod rotation;
 mod rpc;
-mod rw_register;
 mod session;
 #[doc(hidden)]
 pub mod watch;
@@ -66,11 +65,7 @@ pub use lease::Leases;
 #[doc(hidden)]
 pub use lie::{FaultyClient, Lie};
 #[doc(hidden)]
-pub use listing::Listing;
-#[doc(hidden)]
 pub use lock::Locks;
-#[doc(hidden)]
-pub use log::Log;
 #[doc(hidden)]
 pub use messages::{Function, MessageSettings, Messages};
 pub use recorder::{Completion, Recorder, Reply};
@@ -82,8 +77,6 @@ pub use roles::{FunctionRoles, Role};
 #[doc(hidden)]
 pub use rotation::KeyRotation;
 #[doc(hidden)]
-pub use rw_register::RwRegister;
-#[doc(hidden)]
 pub use session::{Counts, Settings, Worker};
 #[doc(hidden)]
 pub use watch::{WatchRequests, WatchResult, WatchStream, Watches};
@@ -91,19 +84,3 @@ pub use watch::{WatchRequests, WatchResult, WatchStream, Watches};
 pub use write_kind::WriteKind;
 #[doc(hidden)]
 pub use {client::Exchange, rpc::recordable_value};
-
-/// The names and the functions of the built-in workloads that the released enum [`Workload`] has no variant for.
-#[doc(hidden)]
-pub const MORE_WORKLOADS: &[(&str, &[Function])] = &[
-    (Log::NAME, Log::FUNCTIONS),
-    (Listing::NAME, Listing::FUNCTIONS),
-    (RwRegister::NAME, RwRegister::FUNCTIONS),
-];
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{
-    ClientIndex as Lane, FaultyClient as Liar, ServiceResponse as Served, WatchRequests as Watching,
-    WatchResult as Watched,
-};

@@ -179,11 +179,6 @@ impl<C: Client> Client for FaultyClient<C> {
     }
 }
 
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::FaultyClient as Liar;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,9 +13,8 @@ use tribunal_maelstrom::Body;
 
 use crate::classify::Access;
 use crate::client::{Call, Response};
-use crate::definition::ReadResult;
-use crate::definition::{GeneratorContext, Profile, Protocol, Workload};
-use crate::generator::{BadReply, Generator, Next, Op, UniqueValues};
+use crate::definition::GeneratorContext;
+use crate::generator::{BadReply, Generator, Next, Op, UniqueValues, Workload};
 use crate::messages::{Function, read_function, write_function};
 use crate::recorder::Completion;
 use crate::rpc;
@@ -24,60 +23,19 @@ use crate::write_kind::WriteKind;
 /// Largest number of elements that a client keeps, so that listings stay short and can be frequent.
 const ELEMENTS_MAX: usize = 12;
 
-/// The `listing` workload.
-#[derive(Clone, Copy, Debug)]
-pub struct Listing;
+/// The functions of its clients.
+pub(crate) const FUNCTIONS: &[Function] = &[
+    write_function("add", 1),
+    write_function("remove", 1),
+    read_function("list", 1),
+];
 
-impl Listing {
-    /// The name of the workload and of its specification.
-    pub const NAME: &str = "listing";
-
-    /// The functions of its clients.
-    pub const FUNCTIONS: &[Function] = &[
-        write_function("add", 1),
-        write_function("remove", 1),
-        read_function("list", 1),
-    ];
-}
-
-impl Workload for Listing {
-    fn name(&self) -> &str {
-        Self::NAME
-    }
-
-    fn about(&self) -> &str {
-        "creates and deletes objects, and lists them after each change (needs a system file)"
-    }
-
-    fn specification(&self) -> Option<&str> {
-        Some(Self::NAME)
-    }
-
-    fn supports(&self, protocol: Protocol) -> bool {
-        protocol == Protocol::Messages
-    }
-
-    fn generator(&self, context: &GeneratorContext) -> Box<dyn Generator> {
-        Box::new(ListingGenerator {
-            values: UniqueValues::new(context.lane),
-            elements: Vec::new(),
-            has_changed: false,
-        })
-    }
-
-    fn profile(&self) -> Profile {
-        Profile {
-            is_built_in: true,
-            can_read_after_write: true,
-            reads: ReadResult::Elements,
-            quorum_rank: Some(2),
-            ..Profile::default()
-        }
-    }
-
-    fn summary(&self, _: &str, _: u32) -> Option<String> {
-        Some("with every listing up to date".to_owned())
-    }
+pub(crate) fn generator(context: &GeneratorContext) -> Box<dyn Generator> {
+    Box::new(ListingGenerator {
+        values: UniqueValues::new(context.lane),
+        elements: Vec::new(),
+        has_changed: false,
+    })
 }
 
 /// The generator of one client.
@@ -94,7 +52,7 @@ fn build_op(function: &'static str, access: Access, element: Option<i64>) -> Op 
     Op {
         function,
         input: element.map_or(Value::Null, |element| Value::map([("value", element.into())])),
-        key: Listing::NAME.to_owned(),
+        key: Workload::Listing.name().to_owned(),
         access,
         call: Call::Message(element.into_iter().fold(body, |body, one| body.with("element", one))),
     }
@@ -162,6 +120,6 @@ impl Generator for ListingGenerator {
     }
 
     fn keys(&self) -> Vec<String> {
-        vec![Listing::NAME.to_owned()]
+        vec![Workload::Listing.name().to_owned()]
     }
 }

@@ -18,7 +18,7 @@ use tribunal_maelstrom::{Body, json};
 
 use crate::classify::Access;
 use crate::client::{Call, Response};
-use crate::definition::{GeneratorContext, Profile, Protocol, Workload};
+use crate::definition::GeneratorContext;
 use crate::generator::{BadReply, Generator, Next, Op, UniqueValues, key_name};
 use crate::maelstrom::kafka::{parse_offsets, parse_polled_messages};
 use crate::messages::{Function, read_function, write_function};
@@ -32,67 +32,26 @@ const REWIND_SHARE: f64 = 0.1;
 const REWIND_MAX: i64 = 20;
 
 /// Time before the final polls. A log may acknowledge a message before consumers can see it.
-const RECOVERY_TIME: Duration = Duration::from_secs(3);
+pub(crate) const RECOVERY_TIME: Duration = Duration::from_secs(3);
 
-/// The `log` workload.
-#[derive(Clone, Copy, Debug)]
-pub struct Log;
+/// The functions of its clients. A `consume` moves the group's position, so it counts as a write.
+pub(crate) const FUNCTIONS: &[Function] = &[
+    write_function("send", 50),
+    read_function("poll", 35),
+    write_function("consume", 15).optional(),
+];
 
-impl Log {
-    /// The name of the workload and of its specification.
-    pub const NAME: &str = "log";
-
-    /// The functions of its clients. A `consume` moves the group's position, so it counts as a write.
-    pub const FUNCTIONS: &[Function] = &[
-        write_function("send", 50),
-        read_function("poll", 35),
-        write_function("consume", 15).optional(),
-    ];
-}
-
-impl Workload for Log {
-    fn name(&self) -> &str {
-        Self::NAME
-    }
-
-    fn about(&self) -> &str {
-        "appends to logs, and reads them from an offset or as a consumer group (needs a system file)"
-    }
-
-    fn specification(&self) -> Option<&str> {
-        Some(Self::NAME)
-    }
-
-    fn supports(&self, protocol: Protocol) -> bool {
-        protocol == Protocol::Messages
-    }
-
-    fn generator(&self, context: &GeneratorContext) -> Box<dyn Generator> {
-        let is_listed = |function: &&Function| context.functions.as_ref().is_none_or(|all| all.contains(function.name));
-        Box::new(LogGenerator {
-            functions: Self::FUNCTIONS.iter().filter(is_listed).copied().collect(),
-            read_share: context.read_share,
-            prefix: context.key_prefix.clone(),
-            keys: context.settings.keys.get(),
-            values: UniqueValues::new(context.lane),
-            positions: BTreeMap::new(),
-            has_advanced: false,
-        })
-    }
-
-    fn profile(&self) -> Profile {
-        Profile {
-            recovery_time: RECOVERY_TIME,
-            is_built_in: true,
-            quorum_rank: Some(4),
-            ..Profile::default()
-        }
-    }
-
-    fn summary(&self, _: &str, keys: u32) -> Option<String> {
-        let logs = tribunal_history::text::plural(keys, "log");
-        Some(format!("on {logs} with no message lost, duplicated or reordered"))
-    }
+pub(crate) fn generator(context: &GeneratorContext) -> Box<dyn Generator> {
+    let is_listed = |function: &&Function| context.functions.as_ref().is_none_or(|all| all.contains(function.name));
+    Box::new(LogGenerator {
+        functions: FUNCTIONS.iter().filter(is_listed).copied().collect(),
+        read_share: context.read_share,
+        prefix: context.key_prefix.clone(),
+        keys: context.settings.keys.get(),
+        values: UniqueValues::new(context.lane),
+        positions: BTreeMap::new(),
+        has_advanced: false,
+    })
 }
 
 /// The generator of one client.

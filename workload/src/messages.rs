@@ -122,7 +122,9 @@ impl Workload {
             Self::Counter => &COUNTER,
             Self::Queue => &QUEUE,
             Self::UniqueIds => &UNIQUE_IDS,
-            Self::Append => &APPEND,
+            Self::Append | Self::RwRegister => &APPEND,
+            Self::Log => crate::log::FUNCTIONS,
+            Self::Listing => crate::listing::FUNCTIONS,
             Self::Bank => &BANK,
             Self::Requests | Self::Lease | Self::Watch | Self::Lock | Self::Kubernetes => &[],
         }

@@ -162,7 +162,7 @@ fn run_workload(habit: Habit) -> Vec<(Value, Completion)> {
             kept: None,
         };
         let mut append = Append::new(AppendSettings::default(), lane);
-        let report = work(worker, &mut append, Duration::from_secs(10)).await;
+        let report = work(worker, &mut append, Duration::from_secs(10), || false).await;
         assert!(
             world.now() <= Duration::from_secs(12),
             "all its requests share one deadline"

@@ -299,7 +299,7 @@ fn run_work(seed: u64, habits: &[(u64, Habit)], seconds: u64, stop_ms: Option<u6
             kept: None,
         };
         let mut register = Register::new(RegisterSettings::default(), LANE);
-        let report = work(worker, &mut register, Duration::from_secs(seconds)).await;
+        let report = work(worker, &mut register, Duration::from_secs(seconds), || false).await;
         let operations = history.operations();
         assert_eq!(
             operations.len() as u64,

@@ -500,11 +500,6 @@ fn describe_operation(operation: &Operation) -> String {
     format!("{}{key}{answer}", operation.function)
 }
 
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::check as judge;
-
 #[cfg(test)]
 mod tests {
     use super::*;

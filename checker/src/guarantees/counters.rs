@@ -5,7 +5,7 @@
 //! not below an earlier one, and indeterminate additions that an earlier read needed stay in effect.
 //!
 //! The bounds do not prove linearizability, which is NP-hard here: a read between them may be no sum of the additions.
-//! If a short search does not decide it, the verdict is on [`ConsistencyModel::CounterBounds`] and says so.
+//! If a short search does not decide it, the verdict is on [`Consistency::CounterBounds`] and says so.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use tribunal_history::operation::pair;
 use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
 
-use crate::consistency::{Consistency, ConsistencyModel};
+use crate::consistency::Consistency;
 use crate::engines::entries::parse_erased_entries;
 use crate::engines::linearizability::initial;
 use crate::engines::online::first_illegal_entry;
@@ -43,11 +43,10 @@ pub(crate) fn check_counter_history(
     events: &[Event],
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
-    if options
-        .consistency
-        .is_some_and(|model| model != Consistency::Linearizable)
-    {
-        return check_objects(reader, events, options);
+    match options.consistency {
+        None | Some(Consistency::Linearizable) => {}
+        Some(Consistency::CounterBounds) => return check_bounds(reader, events, options),
+        Some(_) => return check_objects(reader, events, options),
     }
     let operations = pair(events)?;
     let scan = |is_followed| {
@@ -55,7 +54,7 @@ pub(crate) fn check_counter_history(
             reader,
             events,
             &operations,
-            Consistency::Linearizable.into(),
+            Consistency::Linearizable,
             is_followed,
             options,
         )
@@ -113,7 +112,7 @@ pub(crate) fn check_counter_history(
         return Ok(bounded);
     }
     bounded.detail += "; linearizability was not decided (use --consistency linearizable for a longer search)";
-    Ok(bounded.for_model(ConsistencyModel::CounterBounds))
+    Ok(bounded.for_model(Consistency::CounterBounds))
 }
 
 /// Returns the operations on as many keys as can be searched, so that a long key hides no violation on a short one.
@@ -151,20 +150,16 @@ fn first_unexplained_read(partition: &Partition<'_>, operations: &[Operation]) -
 }
 
 /// Checks only the bounds.
-pub(crate) fn check_bounds(
-    reader: &dyn Reader,
-    events: &[Event],
-    options: &Options,
-) -> Result<HistoryVerdict, CheckError> {
+fn check_bounds(reader: &dyn Reader, events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     Ok(check_reads_within_bounds(
         reader,
         events,
         &pair(events)?,
-        ConsistencyModel::CounterBounds,
+        Consistency::CounterBounds,
         false,
         options,
     )?
-    .for_model(ConsistencyModel::CounterBounds))
+    .for_model(Consistency::CounterBounds))
 }
 
 /// If `is_followed`, each key also gets the check of a stream, so that the bounds never accept what a stream rejects.
@@ -172,7 +167,7 @@ fn check_reads_within_bounds(
     reader: &dyn Reader,
     events: &[Event],
     operations: &[Operation],
-    model: ConsistencyModel,
+    model: Consistency,
     is_followed: bool,
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
@@ -186,7 +181,7 @@ fn check_reads_within_bounds(
             .filter(|entry| entry.class().observed().is_some())
             .count(),
         engine: "bounds".to_owned(),
-        ..HistoryVerdict::from_counts(Counter::NAME, model.nearest(), operations)
+        ..HistoryVerdict::from_counts(Counter::NAME, model, operations)
     };
     verdict.detail = verdict.describe_counts();
     let violations = partitions.iter().filter_map(|partition| {

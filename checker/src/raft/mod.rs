@@ -41,8 +41,6 @@ use tribunal_history::evidence::{Chain, Configuration};
 use tribunal_history::text::listed;
 use tribunal_history::{AnomalyClass, Evidence, Finding, LogIndex, MemberId, NodeId, Outcome, Term};
 
-#[doc(hidden)]
-pub use proof::prove_with_finding;
 pub use proof::{IncarnationEvents, Proof, prove};
 pub use tribunal_history::evidence::{Log, Member};
 pub use view::{Committed, Moment, View};
@@ -411,19 +409,6 @@ fn format_holders(configuration: &Configuration, view: &View, mut holds: impl Fn
 mod tests;
 #[cfg(test)]
 mod tests_members;
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::PropertyResult as Judged;
-
-impl Auditor {
-    #[cfg(not(without_aliases))]
-    #[doc(hidden)]
-    pub fn judged(&self) -> Vec<PropertyResult> {
-        self.results()
-    }
-}
 
 #[cfg(test)]
 mod tests_snapshots;

@@ -129,13 +129,9 @@ struct AcknowledgedWrite {
 }
 
 /// Proves as many acknowledged writes as possible. The `incarnations` of each node are in order; `disks` has the logs
-/// on the nodes' disks at the end, as far as they can be read.
-pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, DurableLog>) -> Proof {
-    prove_with_finding("", incarnations, disks).0
-}
-
-/// Like [`prove`], and also returns a finding of `property` for a write that could not be proved.
-pub fn prove_with_finding(
+/// on the nodes' disks at the end, as far as they can be read. Also returns a finding of `property` for a write that
+/// could not be proved.
+pub fn prove(
     property: &str,
     incarnations: &[IncarnationEvents],
     disks: &BTreeMap<NodeId, DurableLog>,
@@ -470,7 +466,7 @@ mod tests {
         }
 
         fn proof(&self) -> (u64, u64, Vec<String>) {
-            let proof = prove(&self.0, &BTreeMap::new());
+            let (proof, _) = prove("", &self.0, &BTreeMap::new());
             assert_eq!(proof.on_disks, None);
             (proof.proved, proof.acknowledged, proof.against)
         }

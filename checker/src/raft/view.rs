@@ -165,13 +165,3 @@ impl Committed {
 
 /// More entries than a run of several days commits.
 const ENTRIES_MAX: usize = 1 << 28;
-
-// Names from earlier releases.
-
-impl View {
-    /// Former name of [`node_of`](Self::node_of).
-    #[deprecated(note = "renamed to `node_of`")]
-    pub fn place(&self, member: MemberId) -> Option<NodeId> {
-        self.node_of(member)
-    }
-}

@@ -110,8 +110,3 @@ impl<V> Response<V> {
         }
     }
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{Request as Asked, Response as Told};

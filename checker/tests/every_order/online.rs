@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::small::{HistoryOdds, rounds, small};
 use tribunal_checker::CheckError;
-use tribunal_checker::check::entries;
+use tribunal_checker::entries;
 use tribunal_checker::generate::{self, Draw, Shape, Wrong};
 use tribunal_checker::linearizability::{Answer, Entry, brute, zones};
 use tribunal_checker::online::{Follow, Followed, Reason, Violation, Zones, follow, read_ahead};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::small::rounds;
 use crate::worlds::Run;
-use tribunal_checker::check::entries;
+use tribunal_checker::entries;
 use tribunal_checker::generate::Draw;
 use tribunal_checker::linearizability::brute;
 use tribunal_checker::online::{Followed, Violation, follow};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use tribunal_checker::{Consistency, ConsistencyModel, Options, check_under};
+use tribunal_checker::{Consistency, Options, check};
 use tribunal_history::{Ending, Outcome};
 
 use super::history::{Txn, events};
@@ -343,9 +343,20 @@ fn histories_max(small: u64) -> u64 {
     }
 }
 
+/// Returns the model whose definition another one extends.
+fn of_graph(model: Consistency) -> Consistency {
+    match model {
+        Consistency::ReadAtomic | Consistency::StrongSessionReadAtomic | Consistency::Causal => {
+            Consistency::ReadCommitted
+        }
+        Consistency::RepeatableRead => Consistency::Serializable,
+        _ => model,
+    }
+}
+
 /// Returns whether a history satisfies a model, by its definition.
-fn satisfies(objects: ObjectKind, model: ConsistencyModel, txns: &[SmallTxn]) -> bool {
-    match model.nearest() {
+fn satisfies(objects: ObjectKind, model: Consistency, txns: &[SmallTxn]) -> bool {
+    match of_graph(model) {
         Consistency::ReadUncommitted | Consistency::ReadCommitted => weak_definitions::satisfies(objects, model, txns),
         Consistency::SerializableLinearizablePerKey => {
             let is_linearizable = |key: char| {
@@ -368,13 +379,13 @@ fn compare_with_definitions(objects: ObjectKind, is_tested: fn(Consistency) -> b
         ObjectKind::Lists => "list-append",
         ObjectKind::Registers => "rw-register",
     };
-    let models = ConsistencyModel::all().filter(|model| model.nearest().is_of_transactions());
-    for model in models.filter(|model| is_tested(model.nearest())) {
+    let models = Consistency::ALL.into_iter().filter(|model| model.is_of_transactions());
+    for model in models.filter(|model| is_tested(of_graph(*model))) {
         let mut counts = [0; 2];
         for txns in histories(objects, histories_max(2000)) {
             let expected = satisfies(objects, model, &txns);
             let history = letters(&txns, objects);
-            let verdict = check_under(specification, model, &events(&history), &Options::default()).unwrap();
+            let verdict = check(specification, &events(&history), &Options::default().under(model)).unwrap();
             let is_valid = match verdict.outcome {
                 Outcome::Pass | Outcome::Vacuous => true,
                 Outcome::Fail => false,
@@ -387,7 +398,7 @@ fn compare_with_definitions(objects: ObjectKind, is_tested: fn(Consistency) -> b
             counts[usize::from(expected)] += 1;
         }
         // Without a version order, read uncommitted allows every read of a value that was written.
-        let rare = if model == Consistency::ReadUncommitted.into() {
+        let rare = if model == Consistency::ReadUncommitted {
             0
         } else {
             cases(200)

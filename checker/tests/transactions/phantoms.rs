@@ -1,6 +1,6 @@
 //! Reads of ranges: their anomalies are named as phantoms, and repeatable read allows them.
 
-use tribunal_checker::{Consistency, ConsistencyModel, Options, check_under};
+use tribunal_checker::{Consistency, Options, check};
 use tribunal_history::phantom::{Phantom, RANGE_READ};
 use tribunal_history::{Event, Outcome, Value};
 
@@ -41,10 +41,10 @@ fn phantom_is_violation_only_where_forbidden() {
     use Outcome::{Fail, Pass};
 
     let models = [
-        Consistency::ReadCommitted.into(),
-        ConsistencyModel::RepeatableRead,
-        Consistency::SnapshotIsolation.into(),
-        Consistency::Serializable.into(),
+        Consistency::ReadCommitted,
+        Consistency::RepeatableRead,
+        Consistency::SnapshotIsolation,
+        Consistency::Serializable,
     ];
     let appears = ["rz=3 rx= rx=1", "ax=1", "az=3"];
     let both_insert = ["rz=3 rx= ry= ax=1", "rx= ry= ay=2", "az=3"];
@@ -61,7 +61,7 @@ fn phantom_is_violation_only_where_forbidden() {
         (both_update, true, None, [Pass, Fail, Pass, Fail]),
     ] {
         let events = history(&transactions, has_ranges);
-        let verdicts = models.map(|model| check_under("list-append", model, &events, &Options::default()).unwrap());
+        let verdicts = models.map(|model| check("list-append", &events, &Options::default().under(model)).unwrap());
         assert_eq!(
             verdicts.each_ref().map(|verdict| verdict.outcome),
             outcomes,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use itertools::Itertools;
 use tribunal_checker::generate::Draw;
-use tribunal_checker::{Consistency, ConsistencyModel, HistoryVerdict, Options, check_under};
+use tribunal_checker::{Consistency, HistoryVerdict, Options, check};
 use tribunal_history::{AnomalyClass, Ending, Outcome};
 
 use super::history::{Txn, check_transactions, concurrent_txns, events};
@@ -41,7 +41,7 @@ fn execute(draw: &mut Draw, count: usize, sessions: u64, keys: u64, stale: u64) 
     txns
 }
 
-fn verdict(txns: &[ExecutedTxn], model: ConsistencyModel, options: &Options) -> HistoryVerdict {
+fn verdict(txns: &[ExecutedTxn], model: Consistency, options: &Options) -> HistoryVerdict {
     let by_session = txns.iter().enumerate().sorted_by_key(|(_, txn)| txn.session);
     let recorded = (0..).zip(by_session).map(|(at, (number, txn))| {
         let value = |writer: Option<usize>| writer.map_or(String::new(), |writer| writer.to_string());
@@ -59,7 +59,7 @@ fn verdict(txns: &[ExecutedTxn], model: ConsistencyModel, options: &Options) -> 
                 .join(" "),
         }
     });
-    check_under("rw-register", model, &events(&recorded.collect_vec()), options).unwrap()
+    check("rw-register", &events(&recorded.collect_vec()), &options.under(model)).unwrap()
 }
 
 /// Decides causal consistency with the whole causal past of each transaction, and an edge for every visible write.
@@ -102,7 +102,7 @@ fn causal_check_matches_naive_definition() {
             memory_bytes,
             ..Options::default()
         };
-        let verdict = verdict(&txns, ConsistencyModel::Causal, &options);
+        let verdict = verdict(&txns, Consistency::Causal, &options);
         let expected = is_causal(&txns);
         assert_eq!(
             verdict.outcome == Outcome::Pass,
@@ -216,7 +216,7 @@ fn reports_limit_that_ended_search() {
             "--check-memory",
         ),
     ] {
-        let verdict = verdict(&txns, Consistency::StrongSessionSerializable.into(), &options);
+        let verdict = verdict(&txns, Consistency::StrongSessionSerializable, &options);
         assert_eq!(verdict.outcome, Outcome::Unknown, "{flag}");
         assert!(verdict.detail.contains(&format!("raise {flag};")), "{}", verdict.detail);
     }

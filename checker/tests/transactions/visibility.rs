@@ -4,20 +4,20 @@ use itertools::Itertools;
 use tribunal_checker::generate::{Shape, Wrong, list_transactions};
 use tribunal_checker::sensitivity::sensitivity;
 use tribunal_checker::transactions::LongHistory;
-use tribunal_checker::{ConsistencyModel, HistoryVerdict, Options, check, check_under};
+use tribunal_checker::{Consistency, HistoryVerdict, Options, check};
 use tribunal_history::{Outcome, binary};
 
 use super::history::{Txn, events};
 
-const MODELS: [ConsistencyModel; 4] = [
-    ConsistencyModel::ReadAtomic,
-    ConsistencyModel::StrongSessionReadAtomic,
-    ConsistencyModel::Causal,
-    ConsistencyModel::RepeatableRead,
+const MODELS: [Consistency; 4] = [
+    Consistency::ReadAtomic,
+    Consistency::StrongSessionReadAtomic,
+    Consistency::Causal,
+    Consistency::RepeatableRead,
 ];
 
 /// Checks transactions, each with its client.
-fn check_transactions(steps: &[(u32, &str)], model: ConsistencyModel) -> HistoryVerdict {
+fn check_transactions(steps: &[(u32, &str)], model: Consistency) -> HistoryVerdict {
     let txn = |(at, (process, steps)): (u64, &(u32, &str))| Txn {
         process: *process,
         began: 2 * at,
@@ -28,7 +28,7 @@ fn check_transactions(steps: &[(u32, &str)], model: ConsistencyModel) -> History
     let appends = steps.iter().any(|(_, steps)| steps.contains('a'));
     let specification = if appends { "list-append" } else { "rw-register" };
     let events = events(&(0..).zip(steps).map(txn).collect_vec());
-    check_under(specification, model, &events, &Options::default()).unwrap()
+    check(specification, &events, &Options::default().under(model)).unwrap()
 }
 
 #[test]
@@ -84,14 +84,14 @@ fn each_model_forbids_its_anomalies_and_no_others() {
             let verdict = check_transactions(steps, model);
             let expected = if expected == 'P' { Outcome::Pass } else { Outcome::Fail };
             assert_eq!(
-                (verdict.outcome, verdict.model()),
+                (verdict.outcome, verdict.consistency),
                 (expected, model),
                 "{name}: {verdict:?}"
             );
             assert!(verdict.findings.iter().all(|finding| finding.property == model.name()));
         }
     }
-    let sentence = &check_transactions(cases[13].1, ConsistencyModel::ReadAtomic).findings[0].sentence;
+    let sentence = &check_transactions(cases[13].1, Consistency::ReadAtomic).findings[0].sentence;
     let (first, rest) = sentence
         .split_once("visible to it. ")
         .expect("the missed write comes first");
@@ -99,7 +99,7 @@ fn each_model_forbids_its_anomalies_and_no_others() {
         first.contains("read y as [] and missed the append of 2") && !rest.contains("serial"),
         "{sentence}"
     );
-    let sentence = &check_transactions(cases[6].1, ConsistencyModel::Causal).findings[0].sentence;
+    let sentence = &check_transactions(cases[6].1, Consistency::Causal).findings[0].sentence;
     assert!(
         sentence.contains("read x as 1 from T") && sentence.contains("which also wrote x"),
         "{sentence}"
@@ -121,11 +121,11 @@ fn streaming_check_gives_same_verdict() {
     for wrong in [Wrong::Nothing, Wrong::Stale, Wrong::Lost] {
         let events = generate_history(1_000, wrong);
         let options = Options::default();
-        for model in [None, Some(ConsistencyModel::Causal)] {
+        for model in [None, Some(Consistency::Causal)] {
             let mut long = LongHistory::new("list-append", model).unwrap();
             events.iter().for_each(|event| long.event(event).unwrap());
             let whole = match model {
-                Some(model) => check_under("list-append", model, &events, &options),
+                Some(model) => check("list-append", &events, &options.under(model)),
                 None => check("list-append", &events, &options),
             };
             let mut writer = binary::Writer::new(Vec::new(), binary::Compression::None).unwrap();

@@ -1,19 +1,19 @@
 //! The models below snapshot isolation, each as a condition on the order of commits (Adya 1999; Biswas and Enea 2019).
 
 use itertools::Itertools;
-use tribunal_checker::{Consistency, ConsistencyModel};
+use tribunal_checker::Consistency;
 use tribunal_history::Ending;
 
 use super::against_brute_force::{ObjectKind, SmallTxn, Step};
 
 /// Returns whether some order of the successful transactions and some of the indeterminate ones satisfies a model.
-pub fn satisfies(objects: ObjectKind, model: ConsistencyModel, txns: &[SmallTxn]) -> bool {
+pub fn satisfies(objects: ObjectKind, model: Consistency, txns: &[SmallTxn]) -> bool {
     let with = |ending| txns.iter().filter(move |txn| txn.ending == ending);
     with(Ending::Info).powerset().any(|happened| {
         let committed = with(Ending::Ok).chain(happened).collect_vec();
         let mut orders = committed.iter().copied().permutations(committed.len());
         orders.any(|order| match model {
-            ConsistencyModel::Basic(Consistency::ReadUncommitted) => has_no_dirty_writes(objects, txns, &order),
+            Consistency::ReadUncommitted => has_no_dirty_writes(objects, txns, &order),
             _ => external_reads(objects, &order).is_some_and(|reads| respects_visibility(model, &order, &reads)),
         })
     })
@@ -103,8 +103,8 @@ fn external_reads(objects: ObjectKind, order: &[&SmallTxn]) -> Option<Vec<Extern
 }
 
 /// Whatever is visible to a transaction commits before it, and no read returns an older state than a visible one left.
-fn respects_visibility(model: ConsistencyModel, order: &[&SmallTxn], reads: &[ExternalRead]) -> bool {
-    if model.basic().is_some() {
+fn respects_visibility(model: Consistency, order: &[&SmallTxn], reads: &[ExternalRead]) -> bool {
+    if model == Consistency::ReadCommitted {
         return true;
     }
     let pairs = || (0..order.len()).cartesian_product(0..order.len());
@@ -113,13 +113,13 @@ fn respects_visibility(model: ConsistencyModel, order: &[&SmallTxn], reads: &[Ex
         let later = order[other];
         let in_session =
             earlier.process == later.process && earlier.ending == Ending::Ok && earlier.began < later.began;
-        in_session && model != ConsistencyModel::ReadAtomic
+        in_session && model != Consistency::ReadAtomic
             || reads
                 .iter()
                 .any(|read| read.reader == other && read.writers.contains(&one))
     };
     let mut visible = pairs().filter(is_direct).collect_vec();
-    for via in (0..order.len()).filter(|_| model == ConsistencyModel::Causal) {
+    for via in (0..order.len()).filter(|_| model == Consistency::Causal) {
         let more = pairs().filter(|&(one, other)| visible.contains(&(one, via)) && visible.contains(&(via, other)));
         visible.extend(more.collect_vec());
     }

@@ -11,8 +11,8 @@ pub(super) fn element_contents(xml: &str, name: &str) -> Option<Vec<String>> {
     let mut depth = 0_usize;
     loop {
         match reader.read_event().ok()? {
-            Event::Start(start) if start.local_name().as_ref() == name.as_bytes() => {
-                found.push(reader.read_text(start.name()).ok()?.decode().ok()?.into_owned());
+            Event::Start(start) if start.local_name().as_ref() == name => {
+                found.push(reader.read_text(start.name()).ok()?.into_inner().into_owned());
             }
             Event::Start(_) => depth += 1,
             Event::End(_) => depth = depth.checked_sub(1)?,

@@ -88,12 +88,6 @@ pub struct Validator {
 }
 
 impl Validator {
-    /// The released name of [`observe`](Self::observe).
-    #[doc(hidden)]
-    pub fn hear(&mut self, node: NodeId, incarnation: Incarnation, at_ns: u64, stamped: &Stamped, judged: bool) {
-        self.observe(node, incarnation, at_ns, stamped, judged);
-    }
-
     /// Checks an event as it happens. If the node is not `judged`, because its disk lied, its events are accepted; what
     /// others conclude from them is still checked.
     pub fn observe(&mut self, node: NodeId, incarnation: Incarnation, at_ns: u64, stamped: &Stamped, judged: bool) {
@@ -328,8 +322,3 @@ pub fn foreign_nodes(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> BTre
     let strangers = members.iter().filter(|(member, node)| is_alone(member, node));
     strangers.map(|(_, node)| *node).collect()
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{ValidationResult as Validated, foreign_nodes as strangers};

@@ -284,8 +284,7 @@ pub enum Role {
 pub fn encode(stamped: &Stamped, out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0; FRAME_HEAD_BYTES]);
-    *out = postcard::to_extend(stamped, std::mem::take(out))
-        .unwrap_or_else(|error| panic!("evidence serializes: {error}"));
+    postcard::to_extend(stamped, out).unwrap_or_else(|error| panic!("evidence serializes: {error}"));
     let (head, body) = out[start..].split_at_mut(FRAME_HEAD_BYTES);
     assert!(body.len() <= FRAME_BYTES_MAX, "a frame of {} bytes", body.len());
     head[..4].copy_from_slice(&(body.len() as u32).to_le_bytes());

@@ -1,12 +1,12 @@
 //! Times of rows, in the notations of many clocks.
 
-use crate::import::place::Place;
+use crate::import::edn::Position;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
 use super::edn::Edn;
-use super::reading::{PlacedError, row_error};
+use super::reading::{RowError, row_error};
 
 /// An end time from this one on means that the operation never returned, as with Go's `math.MaxInt64`.
 const NEVER: i64 = 1 << 62;
@@ -95,11 +95,11 @@ impl RecordedTime {
 /// Reads the time of the member `name`. Text that is not a time is an error, since the order of the rows may depend on
 /// it.
 pub(super) fn parse_time_field(
-    at: Place,
+    at: Position,
     name: &str,
     value: &Edn,
     unit_ns: Option<i64>,
-) -> Result<Option<RecordedTime>, PlacedError> {
+) -> Result<Option<RecordedTime>, RowError> {
     match (RecordedTime::parse(value, unit_ns), value) {
         (None, Edn::Text(text)) => row_error(
             at,
@@ -167,8 +167,9 @@ fn multiply_decimal(text: &str, number: f64, unit_ns: i64) -> i64 {
 
 /// Returns the nanoseconds of a date such as `2024-05-01T10:00:00.5Z`; without a zone it is in UTC.
 fn parse_date_ns(text: &str) -> Option<i64> {
-    let in_utc =
-        || -> Result<Timestamp, jiff::Error> { Ok(text.parse::<DateTime>()?.to_zoned(TimeZone::UTC)?.timestamp()) };
+    let in_utc = || -> Result<Timestamp, jiff::Error> {
+        Ok(text.parse::<DateTime>()?.to_zoned_datetime(TimeZone::UTC)?.timestamp())
+    };
     let date = text.parse::<Timestamp>().or_else(|_| in_utc()).ok()?;
     i64::try_from(date.as_nanosecond()).ok()
 }

@@ -1,7 +1,6 @@
 //! Events in memory in the binary format, which takes a tenth of the memory of [`Event`]s.
 
 use super::edn::Position;
-use super::place::Place;
 use std::io::{self, Cursor};
 use std::path::Path;
 use std::sync::Arc;
@@ -40,12 +39,6 @@ pub struct EventPositions(Arc<Vec<u8>>);
 impl EventPositions {
     /// Returns the sequence number and the position of each event, in order. It is empty if events have no rows.
     pub fn iter(&self) -> impl Iterator<Item = (Seq, Position)> {
-        self.places().map(|(seq, at)| (seq, at.position()))
-    }
-
-    /// Like [`iter`](Self::iter), with the file of each row.
-    #[doc(hidden)]
-    pub fn places(&self) -> impl Iterator<Item = (Seq, Place)> {
         let mut cursor = bytes::Cursor::new(&self.0);
         let mut line = 0_usize;
         (0..).map_while(move |seq| {
@@ -53,7 +46,7 @@ impl EventPositions {
                 line = line.wrapping_add_signed(cursor.read_zigzag() as isize);
                 let column = cursor.read_varint() as usize;
                 let file = cursor.read_varint() as usize;
-                (Seq(seq), Place { file, line, column })
+                (Seq(seq), Position { file, line, column })
             })
         })
     }
@@ -116,7 +109,7 @@ impl Encoder {
     }
 
     /// Counts a transaction whose events are generated elsewhere.
-    pub fn count_transaction(&mut self, at: Place, is_committed: bool) {
+    pub fn count_transaction(&mut self, at: Position, is_committed: bool) {
         self.count += 2;
         self.outcomes.all += 1;
         self.outcomes.ok += u64::from(is_committed);
@@ -125,7 +118,7 @@ impl Encoder {
         self.add_position(at);
     }
 
-    fn add_position(&mut self, at: Place) {
+    fn add_position(&mut self, at: Position) {
         put_zigzag(&mut self.positions, at.line as i64 - self.last_line as i64);
         put_varint(&mut self.positions, at.column as u64);
         put_varint(&mut self.positions, at.file as u64);
@@ -148,7 +141,7 @@ impl Encoder {
 }
 
 impl EventSink for Encoder {
-    fn put(&mut self, event: Event, at: Place) -> io::Result<()> {
+    fn put(&mut self, event: Event, at: Position) -> io::Result<()> {
         self.add_position(at);
         self.add(&event)
     }
@@ -157,7 +150,7 @@ impl EventSink for Encoder {
         &mut self,
         call: InvocationView<'_>,
         fields: &[(&str, ValueView<'_>)],
-        at: Place,
+        at: Position,
     ) -> io::Result<()> {
         self.add_position(at);
         self.count += 1;
@@ -165,7 +158,7 @@ impl EventSink for Encoder {
         self.writer.write_invocation(call, fields)
     }
 
-    fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Place) -> io::Result<()> {
+    fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Position) -> io::Result<()> {
         // A transaction changes the guessed specification only if it has a new kind of step.
         let seen = &mut self.seen_steps[usize::from(matches!(event, Event::Invoke(_)))];
         if seen.union(value.steps) != *seen {

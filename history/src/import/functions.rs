@@ -5,7 +5,7 @@ use super::interpretation::{Ambiguity, MappingEntry};
 use super::mapping::{Mapping, ReadOptions, Section};
 use super::outcome::is_one_of;
 use super::reading::{WRITES, mapping_entry_name};
-use crate::import::place::Place;
+use crate::import::edn::Position;
 
 /// Most functions that are recorded.
 const FUNCTIONS_MAX: usize = 64;
@@ -57,7 +57,7 @@ pub(super) fn is_builtin_function(value: &Edn) -> bool {
 #[derive(Debug)]
 struct FunctionEntry {
     recorded: Edn,
-    first: Place,
+    first: Position,
     /// `None` for a number whose meaning is unknown.
     function: Option<Function>,
     /// True if the function is taken from Porcupine's numbers.
@@ -74,7 +74,7 @@ impl FunctionTable {
     /// value in an input that has the form of Porcupine's key-value model.
     pub fn resolve(
         &mut self,
-        at: Place,
+        at: Position,
         recorded: Edn,
         porcupine_value: Option<&str>,
         options: &ReadOptions,
@@ -166,7 +166,7 @@ impl FunctionTable {
 }
 
 impl FunctionEntry {
-    fn new(first: Place, recorded: Edn, options: &ReadOptions) -> Self {
+    fn new(first: Position, recorded: Edn, options: &ReadOptions) -> Self {
         let stated = options.mapping.get(Section::Functions, &mapping_entry_name(&recorded));
         let name = stated.or_else(|| match &recorded {
             Edn::Keyword(name) | Edn::Other(name) => Some(name),

@@ -13,7 +13,7 @@
 //! - Durations without a unit that are shorter than a tick of the clock, as seconds.
 //! - A delete's `value` of 0 or 1, or its success if other deletes found nothing, as whether the key had a value.
 
-use crate::import::place::Place;
+use crate::import::edn::Position;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher as _;
 
@@ -22,7 +22,7 @@ use super::fields::{Field, FieldId, FieldScope, FieldTable, is_go_zero_value};
 use super::interpretation::Ambiguity;
 use super::mapping::{Mapping, Section};
 use super::outcome::{contains_any, indicates_no_error, is_one_of};
-use super::reading::{PlacedRow, ValueUse, Who, is_write};
+use super::reading::{Row, ValueUse, Who, is_write};
 use super::trial::{Trial, TrialKind};
 use super::vocabulary::FieldRole;
 
@@ -48,7 +48,7 @@ const CONDITIONS: [&str; 7] = ["expected", "expect", "if", "prev", "base", "old"
 /// The rows of one row of the file, with what their ignored cells are compared to.
 pub(super) struct RowContext<'a> {
     /// The invocation, or the completion if it has a row of its own.
-    pub row: &'a PlacedRow,
+    pub row: &'a Row,
     pub usual: &'static str,
     /// The value that a read returned, if it succeeded.
     pub read: Option<&'a Edn>,
@@ -65,14 +65,14 @@ pub(super) struct IgnoredData {
     /// Hashes of the first values that were written.
     written: BTreeSet<u64>,
     /// The field that made puts conditional, and whether its value was ever one that was written.
-    condition: Option<(FieldId, Place, bool)>,
+    condition: Option<(FieldId, Position, bool)>,
     /// True if a write failed because its condition did not hold.
     pub has_rejections: bool,
 }
 
 #[derive(Debug)]
 struct IgnoredField {
-    first: Place,
+    first: Position,
     values: Variation,
     /// Number of invocations in which it could be a key.
     in_invocations: usize,
@@ -97,7 +97,7 @@ struct IgnoredField {
 /// The results of one function that changes objects.
 #[derive(Debug)]
 struct IgnoredResults {
-    first: Place,
+    first: Position,
     function: String,
     fields: BTreeSet<FieldId>,
     values: Variation,
@@ -154,7 +154,7 @@ impl IgnoredData {
     }
 
     /// Records the expected value of a put or a delete.
-    pub fn record_condition(&mut self, at: Place, field: FieldId, expected: &Edn) {
+    pub fn record_condition(&mut self, at: Position, field: FieldId, expected: &Edn) {
         let (_, _, is_value) = self.condition.get_or_insert((field, at, false));
         *is_value |= !matches!(expected, Edn::Int(_)) && self.written.contains(&hash_of(expected));
     }
@@ -162,7 +162,7 @@ impl IgnoredData {
     /// Records the result of a successful change. `field` is `None` if it is a part of the outcome.
     pub fn record_result(
         &mut self,
-        end: &PlacedRow,
+        end: &Row,
         usual: &'static str,
         (field, result): (Option<FieldId>, &Edn),
         is_nested: bool,
@@ -324,7 +324,7 @@ fn is_sent(field: &Field) -> bool {
 }
 
 /// Returns the trial in which an ignored field has one of these roles.
-pub(super) fn field_trial(kind: TrialKind, (field, at): (&Field, Place), roles: &[FieldRole], may: &str) -> Trial {
+pub(super) fn field_trial(kind: TrialKind, (field, at): (&Field, Position), roles: &[FieldRole], may: &str) -> Trial {
     let reading = |role: &FieldRole| {
         let mut mapping = Mapping::default();
         mapping.insert(Section::Fields, &field.path, role.name());
@@ -423,7 +423,7 @@ impl IgnoredResults {
 }
 
 impl IgnoredField {
-    fn new(first: Place) -> Self {
+    fn new(first: Position) -> Self {
         Self {
             first,
             values: Variation::default(),

@@ -3,8 +3,7 @@
 use super::edn::Position;
 use super::edn::quote_string;
 use super::mapping::{Mapping, OTHER_ERRORS, Section, UNDECIDED};
-use super::place::Place;
-use super::reading::PlacedError;
+use super::reading::RowError;
 use super::suspect_fields::PossibleOutcomeField;
 use super::trial::Trial;
 use crate::text::grouped;
@@ -23,7 +22,7 @@ pub(super) struct MappingEntry {
 #[derive(Clone, Debug)]
 pub struct Ambiguity {
     /// The first row that it affects.
-    pub(super) at: Place,
+    pub(super) at: Position,
     pub(super) section: Section,
     pub(super) name: String,
     /// The meaning that was applied; `None` if the file cannot be read without a response.
@@ -36,12 +35,6 @@ pub struct Ambiguity {
 impl Ambiguity {
     /// Returns the position of the first row that it affects.
     pub fn position(&self) -> Position {
-        self.at.position()
-    }
-
-    /// Like [`position`](Self::position), with the file.
-    #[doc(hidden)]
-    pub fn place(&self) -> Place {
         self.at
     }
 
@@ -144,14 +137,7 @@ impl Interpretation {
     }
 
     /// Returns the question about an ignored field that may be the outcome in one of these rows.
-    #[doc(hidden)]
     pub fn ignored_outcome(&self, rows: &[Position]) -> Option<Ambiguity> {
-        self.ignored_outcome_at(&Vec::from_iter(rows.iter().copied().map(Place::from)))
-    }
-
-    /// Like [`Self::ignored_outcome`], for rows in any of the merged files.
-    #[doc(hidden)]
-    pub fn ignored_outcome_at(&self, rows: &[Place]) -> Option<Ambiguity> {
         self.suspects.iter().find_map(|suspect| {
             let at = *suspect.rows.iter().find(|at| rows.contains(at))?;
             Some(Ambiguity {
@@ -271,10 +257,10 @@ impl Interpretation {
     }
 
     /// Returns an error for the first ambiguity that has no guess.
-    pub(super) fn reject_unresolved_ambiguities(&self) -> Result<(), PlacedError> {
+    pub(super) fn reject_unresolved_ambiguities(&self) -> Result<(), RowError> {
         let unanswered = self.ambiguities.iter().filter(|one| one.guess.is_none());
         match unanswered.min_by_key(|one| one.at) {
-            Some(first) => Err(PlacedError {
+            Some(first) => Err(RowError {
                 at: first.at,
                 what: format!("{}\n{}", first.problem, self.template()),
             }),

@@ -17,8 +17,6 @@ use super::row::RowParser;
 use super::row_scanner;
 use crate::event::Ending;
 
-#[expect(deprecated, reason = "programs written against earlier versions find them here")]
-pub use super::deprecated::{Meaning, events, positions, process_of, specification};
 pub use super::reading::{Row, RowError, value_of};
 
 /// An error from reading rows.
@@ -38,7 +36,7 @@ pub fn rows(mut reader: Reader<impl BufRead>) -> Result<Vec<Row>, RowsError> {
     let mut rows = Vec::new();
     let mut parser = RowParser::new(&options);
     while let Some((at, row)) = reader.next_row()? {
-        rows.extend(parser.parse(at, row)?.rows.into_iter().map(|(row, _)| Row::from(row)));
+        rows.extend(parser.parse(at, row)?.rows.into_iter().map(|(row, _)| row));
     }
     parser.record_skipped_lines(reader.logged());
     parser.finish()?;
@@ -57,7 +55,7 @@ pub(super) fn read_into(
         if parser.allows_scanned_rows() {
             let offered = reader.scan_buffered_rows(|at, text, is_json| {
                 let (row, length) = row_scanner::scan_row(text, is_json, &mut value)?;
-                let names_object = rows.push_scanned_row(at.into(), parser.known_function(row.function)?, &row, &value);
+                let names_object = rows.push_scanned_row(at, parser.known_function(row.function)?, &row, &value);
                 parser.record_scanned_row(names_object && row.ending.is_none());
                 Some(length)
             });
@@ -75,7 +73,7 @@ pub fn row(at: Position, row: Edn) -> Result<Row, RowError> {
     let mut rows = parser.parse(at, row)?.rows;
     parser.reject_unresolved_ambiguities()?;
     let what = match (rows.pop(), rows.is_empty()) {
-        (Some((row, _)), true) => return Ok(row.into()),
+        (Some((row, _)), true) => return Ok(row),
         (Some(_), false) => "expected an invocation or a completion, found both in one row",
         (None, _) => "expected an operation, found none",
     };

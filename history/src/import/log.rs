@@ -94,7 +94,7 @@ pub fn rows(source: impl BufRead) -> Result<Vec<Row>, RowsError> {
 pub(super) fn for_each_row(mut source: impl BufRead, mut each: impl FnMut(Row)) -> Result<(), RowsError> {
     let mut bytes = Vec::new();
     for line in 1.. {
-        let at = Position { line, column: 1 };
+        let at = Position::new(line, 1);
         bytes.clear();
         let read = (&mut source).take(LINE_BYTES_MAX).read_until(b'\n', &mut bytes);
         if read.map_err(EdnError::from)? == 0 {
@@ -121,7 +121,7 @@ fn parse_row(at: Position, text: &str, fields: &LogLineParts<'_>) -> Result<Row,
     let behind = text[fields.rest..].trim_end();
     let rest = behind.trim_start();
     let column = fields.rest + behind.len() - rest.len() + 1;
-    let begins = Position { line: at.line, column };
+    let begins = Position::new(at.line, column);
     let mut bytes = rest.as_bytes();
     let value = Reader::at(&mut bytes, begins).next_form();
     let error = match bytes.trim_ascii() {
@@ -164,6 +164,7 @@ fn parse_row(at: Position, text: &str, fields: &LogLineParts<'_>) -> Result<Row,
         time_ns: None,
         node: None,
         error,
+        is_mismatch: false,
     })
 }
 
@@ -179,9 +180,3 @@ fn parse_nemesis_action(rest: &str) -> (Edn, Option<String>) {
         (_, _) => (Edn::Text(said.to_owned()), error),
     }
 }
-
-// Names from earlier releases.
-
-/// An error from reading rows.
-#[deprecated(note = "use `import::jepsen::RowsError`")]
-pub type LogError = RowsError;

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use super::edn::Position;
 use super::jepsen::RowsError;
-use super::place::{Place, PlacedError};
 use super::reading::{self, EventSink, ImportMetadata, RowError, Rows};
 use super::row::RowParser;
 use super::stream::open_decompressed;
@@ -26,12 +25,11 @@ impl ReadOptions {
         &self.merged_files
     }
 
-    /// Returns the file of a place, and the position within it. `first` is the file that was opened.
+    /// Returns the file of a position, and the position. `first` is the file that was opened.
     #[doc(hidden)]
-    pub fn locate<'a>(&'a self, first: &'a Path, at: impl Into<Place>) -> (&'a Path, Position) {
-        let at = at.into();
+    pub fn locate<'a>(&'a self, first: &'a Path, at: Position) -> (&'a Path, Position) {
         let merged = at.file.checked_sub(1).and_then(|index| self.merged_files.get(index));
-        (merged.map_or(first, |path| path), at.position())
+        (merged.map_or(first, |path| path), at)
     }
 }
 
@@ -46,7 +44,7 @@ pub(super) fn for_each_event(
         let file = File::open(path).map_err(|source| ImportError::io(path, source))?;
         Ok::<_, ImportError>((path.as_path(), open_decompressed(path, file, &options.mapping)?))
     });
-    let located = |PlacedError { at, what }| {
+    let located = |RowError { at, what }| {
         let (path, at) = options.locate(first, at);
         RowsError::from(RowError { at, what }).with_path(path)
     };

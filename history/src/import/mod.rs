@@ -21,7 +21,6 @@ use crate::{binary, jsonl};
 
 mod client_results;
 mod clock;
-mod deprecated;
 pub mod edn;
 mod encoded;
 pub mod etcd;
@@ -36,7 +35,6 @@ pub mod log;
 mod mapping;
 mod merge;
 mod outcome;
-mod place;
 pub mod reading;
 mod recorder_rows;
 mod row;
@@ -53,8 +51,7 @@ pub use encoded::EventPositions;
 pub use guess::Guess;
 pub use interpretation::{Ambiguity, Interpretation};
 pub use mapping::{Mapping, MappingError, ReadOptions};
-#[doc(hidden)]
-pub use place::{Place, PlacedError};
+pub use sessions::SessionFormat;
 pub use stream::Stream;
 #[doc(hidden)]
 pub use trial::{Trial, TrialKind};
@@ -63,13 +60,13 @@ use edn::{EdnError, Position};
 use jepsen::RowsError;
 use reading::{EventSink, ImportMetadata, RowError, Rows};
 use row::RowParser;
-use sessions::SessionFormat;
 
 /// Number of bytes from which the format is detected: enough for what a logger writes before the first operation.
 const HEAD_BYTES: usize = 1 << 16;
 
 /// Formats of histories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Format {
     /// Tribunal's JSON Lines.
     JsonLines,
@@ -77,14 +74,16 @@ pub enum Format {
     Binary,
     /// EDN, such as Jepsen's `history.edn`.
     Edn,
-    /// Operations as JSON, one after another or in one array; or the sessions of dbcop.
+    /// Operations as JSON, one after another or in one array.
     Json,
     /// Jepsen's `jepsen.log` or `history.txt`.
     JepsenLog,
     /// `operations.json` or `watch.json` of etcd's robustness tests.
     Etcd,
-    /// A table with a header, such as CSV; or the text formats of Plume and dbcop.
+    /// A table with a header, such as CSV.
     Table,
+    /// Sessions of transactions, without times.
+    Sessions(SessionFormat),
 }
 
 impl Format {
@@ -181,10 +180,8 @@ fn detect_format(head: &[u8], mapping: &Mapping) -> Option<Format> {
     if text.lines().any(log::is_operation) {
         return Some(Format::JepsenLog);
     }
-    match SessionFormat::detect(&text) {
-        Some(SessionFormat::DbcopJson) => return Some(Format::Json),
-        Some(SessionFormat::Plume | SessionFormat::DbcopText) => return Some(Format::Table),
-        None => {}
+    if let Some(notation) = SessionFormat::detect(&text) {
+        return Some(Format::Sessions(notation));
     }
     // Comments, a Markdown fence, a title and log lines may precede the first row.
     let mut is_first = true;
@@ -279,7 +276,7 @@ pub fn position(path: &Path, seq: Seq) -> Option<Position> {
         let mut reader = jsonl::Reader::new(path, source).ok()?;
         while reader.next_event().ok()??.seq() != seq {}
         let line = reader.line();
-        return Some(Position { line, column: 1 });
+        return Some(Position::new(line, 1));
     }
     let positions = Stream::open(path).ok()?.positions();
     positions.iter().find(|(other, _)| *other == seq).map(|(_, at)| at)
@@ -300,10 +297,10 @@ fn for_each_event(
             Some(parser.finish()?)
         }
         Format::JepsenLog => {
-            log::for_each_row(source, |row| rows.push(&row.into()))?;
+            log::for_each_row(source, |row| rows.push(&row))?;
             None
         }
-        Format::JsonLines | Format::Binary | Format::Etcd => None,
+        Format::JsonLines | Format::Binary | Format::Etcd | Format::Sessions(_) => None,
     };
     let (interpretation, notes) = parsed.unzip();
     let mut metadata = ImportMetadata {
@@ -498,7 +495,7 @@ mod tests {
         let own = "{\"format\":\"tribunal-history\",\"version\":2}\n\n{\"type\":\"phase\",\"seq\":0,\"time_ns\":1,\"phase\":\"heal\"}\n";
         for (text, line, column) in [(rows, 2, 2), (own, 3, 1)] {
             std::fs::write(&path, text).expect("writes");
-            assert_eq!(position(&path, Seq(0)), Some(Position { line, column }), "{text}");
+            assert_eq!(position(&path, Seq(0)), Some(Position::new(line, column)), "{text}");
             assert_eq!(position(&path, Seq(7)), None, "{text}");
         }
     }

@@ -12,9 +12,7 @@ use super::functions::canonical_name;
 use super::jepsen::RowsError;
 use super::mapping::{ReadOptions, Section};
 use super::outcome::indicates_no_error;
-use super::reading::{
-    self, EventSink, ImportMetadata, MISMATCH, RowError, Rows, abbreviate, is_write, mapping_entry_name,
-};
+use super::reading::{self, EventSink, ImportMetadata, RowError, Rows, abbreviate, is_write, mapping_entry_name};
 use super::row::RowParser;
 
 type Members = Vec<(Edn, Edn)>;
@@ -41,7 +39,7 @@ pub(super) fn for_each_event(
         if std::mem::take(&mut converter.is_mismatch)
             && let Some((end, _)) = parsed.rows.last_mut()
         {
-            end.error = Some(MISMATCH.to_owned());
+            end.is_mismatch = true;
         }
         rows.extend(&parsed);
     }

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Read};
+use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use super::client_results::ClientResults;
 use super::encoded::{EncodedEvents, Encoder, EventPositions, OutcomeCounts};
-use super::place::Place;
 use super::reading::{ImportMetadata, RowError};
-use super::sessions::{SessionEvents, SessionFormat, Sessions};
+use super::sessions::{SessionEvents, Sessions};
 use super::{
     Format, Guess, HEAD_BYTES, ImportError, Interpretation, Mapping, ReadOptions, detect_format, etcd, for_each_event,
     merge, recorder_rows, text,
@@ -83,15 +82,13 @@ impl Stream {
                     })
                 });
             }
+            Format::Sessions(notation) => {
+                let sessions = Sessions::read(notation, BufReader::with_capacity(HEAD_BYTES, whole));
+                return Self::from_sessions(path, format, sessions.map_err(|wrong| wrong.with_path(path))?, options);
+            }
             Format::Edn | Format::Json | Format::JepsenLog | Format::Table => {
                 // Parsers look at each byte, which is slow through a trait object.
-                let mut whole = BufReader::with_capacity(HEAD_BYTES, whole);
-                let head = whole.fill_buf().map_err(|source| ImportError::io(path, source))?;
-                if let Some(notation) = SessionFormat::detect(&String::from_utf8_lossy(head)) {
-                    let sessions = Sessions::read(notation, whole).map_err(|wrong| wrong.with_path(path))?;
-                    return Self::from_sessions(path, format, sessions, options);
-                }
-
+                let whole = BufReader::with_capacity(HEAD_BYTES, whole);
                 return Self::from_encoded_events(path, format, options, |encoder| {
                     let metadata = for_each_event(format, whole, options, encoder);
                     metadata.map_err(|wrong| wrong.with_path(path))
@@ -131,12 +128,9 @@ impl Stream {
         let events = SessionEvents::new(sessions, options.has_labels);
         let counted = Self::from_encoded_events(path, format, options, |encoder| {
             for (at, is_committed) in events.transaction_outcomes() {
-                encoder.count_transaction(at.into(), is_committed);
+                encoder.count_transaction(at, is_committed);
             }
-            Ok(ImportMetadata {
-                is_sessions: true,
-                ..ImportMetadata::default()
-            })
+            Ok(ImportMetadata::default())
         })?;
         Ok(Self {
             events: EventSource::Sessions(Box::new(events), None),
@@ -171,7 +165,7 @@ impl Stream {
                 _ if metadata.interpretation.as_ref().is_some_and(|read| read.has_details) => {
                     Guess::Certain("versioned-kv")
                 }
-                _ if metadata.is_sessions => Guess::Certain("rw-register"),
+                Format::Sessions(_) => Guess::Certain("rw-register"),
                 _ => eventual.map_or_else(|| shape.guess_specification(), |(name, _)| Guess::Certain(name)),
             },
             metadata,
@@ -259,7 +253,7 @@ impl Stream {
         let mut lines = self.interpretation().map(Interpretation::summary).unwrap_or_default();
         let source = match self.format {
             Format::Etcd => "etcd's robustness report",
-            _ if self.metadata.is_sessions => "sessions of transactions",
+            Format::Sessions(_) => "sessions of transactions",
             _ if lines.is_empty() => return lines,
             Format::Table => "a table",
             Format::Json => "JSON",
@@ -298,7 +292,7 @@ impl Stream {
             _ => CheckSettings {
                 specification: self.specification().map(str::to_owned),
                 is_inferred: true,
-                lacks_real_time: self.metadata.is_sessions,
+                lacks_real_time: matches!(self.format, Format::Sessions(_)),
                 lacks_clients: self.metadata.lacks_clients,
                 overlaps: self.metadata.overlaps,
                 is_excerpt: self.metadata.is_excerpt,
@@ -310,12 +304,6 @@ impl Stream {
     /// Returns the row that leaves open whether the beginning of the history is missing, with the reason.
     #[doc(hidden)]
     pub fn doubt_about_beginning(&self) -> Option<&RowError> {
-        self.placed_doubt_about_beginning().map(|(_, doubt)| doubt)
-    }
-
-    /// Like [`Self::doubt_about_beginning`], with the file of that row.
-    #[doc(hidden)]
-    pub fn placed_doubt_about_beginning(&self) -> Option<&(Place, RowError)> {
         self.metadata.doubt_about_beginning.as_ref()
     }
 

@@ -2,7 +2,7 @@
 //!
 //! If such an operation is part of a counterexample, the fault may be the importer's and not the store's.
 
-use crate::import::place::Place;
+use crate::import::edn::Position;
 use std::collections::BTreeMap;
 
 use super::edn::Edn;
@@ -12,7 +12,7 @@ use super::mapping::Section;
 use super::outcome::{
     OutcomeMeaning, contains_any, find_indeterminate_phrase, indicates_no_error, is_not_found, known_word_meaning,
 };
-use super::reading::{PlacedRow, is_write, mapping_entry_name};
+use super::reading::{Row, is_write, mapping_entry_name};
 use super::vocabulary::{FieldRole, normalize_name};
 use crate::event::Ending;
 
@@ -29,21 +29,21 @@ const ERROR_WORDS: &str = "error fail exception unavailable unreachable refused 
 #[derive(Clone, Debug)]
 pub(super) struct PossibleOutcomeField {
     pub question: Ambiguity,
-    pub rows: Vec<Place>,
+    pub rows: Vec<Position>,
 }
 
 /// The values of one field in the completions of one function.
 #[derive(Debug, Default)]
 struct FieldRows {
     /// The rows whose value looks like an error.
-    errors: Vec<Place>,
+    errors: Vec<Position>,
     /// The rows with any other text. They are suspect only if the field is sometimes empty or reports success.
-    texts: Vec<Place>,
+    texts: Vec<Position>,
     /// The rows of changes with 0 or false. They are suspect only if others have 1 or true, like a number of changed rows.
-    zeros: Vec<Place>,
+    zeros: Vec<Position>,
     has_ones: bool,
     /// The rows of changes with null. They are suspect only if others have an acknowledgment, as with Redis' `SET NX`.
-    nulls: Vec<Place>,
+    nulls: Vec<Position>,
     has_acknowledgments: bool,
 }
 
@@ -56,7 +56,7 @@ struct FunctionRows {
 
 impl FunctionRows {
     /// Examines what a successful change returned.
-    fn record_results(&mut self, row: &PlacedRow, function: &str, cells: &RowCells, fields: &FieldTable) {
+    fn record_results(&mut self, row: &Row, function: &str, cells: &RowCells, fields: &FieldTable) {
         let results = [FieldRole::Output, FieldRole::Result].map(|role| cells.field(role).zip(cells.get(role)));
         let counts = cells
             .unknown
@@ -99,13 +99,7 @@ pub(super) struct PossibleOutcomeTable(BTreeMap<&'static str, FunctionRows>);
 
 impl PossibleOutcomeTable {
     /// Examines the ignored fields of a completion. `function` is its usual name.
-    pub fn record_completion(
-        &mut self,
-        row: &PlacedRow,
-        function: &'static str,
-        cells: &RowCells,
-        fields: &FieldTable,
-    ) {
+    pub fn record_completion(&mut self, row: &Row, function: &'static str, cells: &RowCells, fields: &FieldTable) {
         let is_ok = match row.ending {
             None | Some(Ending::Info) => return,
             Some(ending) => ending == Ending::Ok,
@@ -147,7 +141,7 @@ impl PossibleOutcomeTable {
 
     /// Returns the fields that have suspect values.
     pub fn possible_outcome_fields(&self, fields: &FieldTable) -> Vec<PossibleOutcomeField> {
-        let mut by_field: BTreeMap<FieldId, Vec<Place>> = BTreeMap::new();
+        let mut by_field: BTreeMap<FieldId, Vec<Position>> = BTreeMap::new();
         for of_function in self.0.values() {
             for (
                 id,

@@ -118,31 +118,10 @@ pub enum StepEnd {
 
 /// Applies `schedule` to `target` until `time_limit` has passed or `stop` is set, then heals. Ends soon after either; a
 /// fault that is active at that time is cut short and undone.
+///
+/// With a timing, the schedule and its time limit are extended by the time that the store needs. With a link to the
+/// clients, the schedule may have [walks](crate::walk).
 pub async fn drive<E: Env, T: Target, R: NemesisRecorder>(
-    env: &E,
-    target: &mut T,
-    recorder: &R,
-    schedule: &Schedule,
-    time_limit: Duration,
-    stop: &AtomicBool,
-) -> NemesisResult {
-    drive_with(env, target, recorder, (schedule, None), time_limit, stop).await
-}
-
-/// Like [`drive()`]. With a timing, the schedule and its time limit are extended by the time that the store needs.
-pub async fn drive_with<E: Env, T: Target, R: NemesisRecorder>(
-    env: &E,
-    target: &mut T,
-    recorder: &R,
-    schedule: (&Schedule, Option<&mut AdaptiveTiming<'_>>),
-    time_limit: Duration,
-    stop: &AtomicBool,
-) -> NemesisResult {
-    drive_with_walks(env, target, recorder, schedule, None, time_limit, stop).await
-}
-
-/// Like [`drive_with`]. With a link to the clients, the schedule may have [walks](crate::walk).
-pub async fn drive_with_walks<E: Env, T: Target, R: NemesisRecorder>(
     env: &E,
     target: &mut T,
     recorder: &R,
@@ -766,8 +745,3 @@ async fn with_timeout<E: Env, F: Future<Output = Result<(), FaultError>> + Send>
 fn timeout_message(what: &str, limit: Duration) -> String {
     format!("{what} took longer than {} s", limit.as_secs())
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::NemesisResult as Driven;

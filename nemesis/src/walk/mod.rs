@@ -207,8 +207,3 @@ impl<'a> WalkLink<'a> {
         self.orders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub const INNER_STEPS: Range<u32> = tribunal_history::report::FaultSummary::INNER_STEPS;

@@ -249,11 +249,6 @@ fn lower_quartile_duration(intervals: &[(u64, Option<u64>)], points: &[u64]) -> 
     }
 }
 
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{BrokenAxis as Broken, LinearAxis as Linear};
-
 #[cfg(test)]
 mod tests {
     use super::*;

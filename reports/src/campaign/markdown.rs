@@ -18,11 +18,7 @@ const FAILURES_MAX: usize = 20;
 const ROWS_MAX: usize = 100;
 
 /// Returns the campaign in Markdown.
-pub fn markdown(summary: &CampaignSummary) -> String {
-    markdown_with_notes(summary, &Notes::default())
-}
-
-pub(super) fn markdown_with_notes(summary: &CampaignSummary, notes: &Notes) -> String {
+pub fn markdown(summary: &CampaignSummary, notes: &Notes) -> String {
     let sign = match summary.outcome {
         RunOutcome::Pass => "✅",
         RunOutcome::Violation => "❌",
@@ -42,7 +38,7 @@ pub(super) fn markdown_with_notes(summary: &CampaignSummary, notes: &Notes) -> S
     for problem in &summary.problems {
         blocks.push(format!("- ⚠️ {}\n", escape(problem)));
     }
-    for (heading, failures) in failure_groups(summary, notes) {
+    for (heading, failures) in failure_groups(summary) {
         // The heading is part of the first block, so that it is never left alone.
         let mut heading = format!("### {heading}\n\n");
         for failure in failures.iter().take(FAILURES_MAX) {
@@ -65,7 +61,7 @@ fn describe_failure(failure: &SeenFailure, summary: &CampaignSummary, notes: &No
         escape(&failure.sentence),
         escape(&describe_occurrences(failure, summary))
     );
-    for note in notes.lines_for_failure(failure) {
+    for note in notes.lines_for_failure(summary, failure) {
         let _ = writeln!(text, "  <br>{}", escape(&note));
     }
     let example = failure

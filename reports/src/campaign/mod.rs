@@ -7,7 +7,6 @@ mod junit;
 mod markdown;
 mod notes;
 mod page;
-mod rates;
 pub(crate) mod sweep;
 mod terminal;
 
@@ -16,7 +15,7 @@ use std::path::Path;
 
 use tribunal_history::Outcome;
 use tribunal_history::campaign::{CampaignSummary, FailureStatus, SeenFailure};
-use tribunal_history::record::replace;
+use tribunal_history::record::{Record as _, replace};
 
 use crate::text::{printed, visible};
 use crate::words;
@@ -26,8 +25,7 @@ pub use junit::junit;
 pub use markdown::markdown;
 pub use notes::Notes;
 pub use page::page;
-pub use rates::{RecordedRate, RecordedRates};
-pub use terminal::{last_lines, last_lines_with_notes};
+pub use terminal::last_lines;
 
 /// The summary for scripts, and for comparison with the next campaign.
 pub const SUMMARY_FILE: &str = "summary.json";
@@ -35,39 +33,18 @@ pub const SUMMARY_FILE: &str = "summary.json";
 /// Writes `index.html`, `summary.md`, `junit.xml` and finally `summary.json` into the campaign's directory.
 ///
 /// Returns an error if a file cannot be written, or the JUnit writer fails.
-pub fn write(dir: &Path, summary: &CampaignSummary) -> io::Result<()> {
-    write_with_warnings(dir, summary, &[])
-}
-
-/// Like [`write()`], with warnings about the campaign's file, which the page shows below the verdict.
-pub fn write_with_warnings(dir: &Path, summary: &CampaignSummary, warnings: &[String]) -> io::Result<()> {
-    let mut notes = Notes::default();
-    notes.add_warnings(warnings.iter().cloned());
-    write_with_notes(dir, summary, &notes)
-}
-
-/// Like [`write()`], with notes for the page and the Markdown summary.
-pub fn write_with_notes(dir: &Path, summary: &CampaignSummary, notes: &Notes) -> io::Result<()> {
+pub fn write(dir: &Path, summary: &CampaignSummary, notes: &Notes) -> io::Result<()> {
     // A directory that the user has named with `--out` is in no list.
     let is_listed = dir
         .file_name()
         .is_some_and(|name| name.to_string_lossy().starts_with(&summary.started));
-    replace(
-        &dir.join("index.html"),
-        page::render_page_with_notes(summary, notes, is_listed).as_bytes(),
-    )?;
-    replace(
-        &dir.join("summary.md"),
-        markdown::markdown_with_notes(summary, notes).as_bytes(),
-    )?;
+    replace(&dir.join("index.html"), page(summary, notes, is_listed).as_bytes())?;
+    replace(&dir.join("summary.md"), markdown(summary, notes).as_bytes())?;
     replace(
         &dir.join("junit.xml"),
         junit(summary).map_err(io::Error::other)?.as_bytes(),
     )?;
-    replace(
-        &dir.join(SUMMARY_FILE),
-        format!("{:#}\n", notes.rates.with_summary(summary)).as_bytes(),
-    )
+    replace(&dir.join(SUMMARY_FILE), summary.to_json().as_bytes())
 }
 
 /// The headings of the failures, in the order of the reports.
@@ -91,8 +68,8 @@ fn heading_of(failure: &SeenFailure, summary: &CampaignSummary) -> &'static str 
 }
 
 /// Returns the failures under each heading that has any. A fixed one is listed only once.
-fn failure_groups<'a>(summary: &'a CampaignSummary, notes: &Notes) -> Vec<(&'static str, Vec<&'a SeenFailure>)> {
-    let is_listed = |failure: &&SeenFailure| match (failure.status, notes.rates.of(failure)) {
+fn failure_groups(summary: &CampaignSummary) -> Vec<(&'static str, Vec<&SeenFailure>)> {
+    let is_listed = |failure: &&SeenFailure| match (failure.status, summary.rate_of(failure)) {
         (FailureStatus::Gone, Some(rate)) => rate.fixed.as_ref() == Some(&summary.started),
         (FailureStatus::Gone, None) => summary.baseline.as_ref() == Some(&failure.last_seen),
         _ => true,

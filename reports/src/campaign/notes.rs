@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_history::campaign::SeenFailure;
+use tribunal_history::campaign::{CampaignSummary, SeenFailure};
 
-use super::RecordedRates;
 use crate::words::{grouped, plural};
 
 /// Warnings, remarks on single failures, and further sections.
@@ -12,7 +11,6 @@ use crate::words::{grouped, plural};
 pub struct Notes {
     pub(super) warnings: Vec<String>,
     failures: BTreeMap<String, Vec<String>>,
-    pub(super) rates: RecordedRates,
     /// The sections for a terminal without `--verbose`.
     brief_sections: Vec<(String, Vec<String>)>,
     pub(super) sections: Vec<(String, Vec<String>)>,
@@ -69,16 +67,6 @@ impl Notes {
         self
     }
 
-    /// Sets the rates of the failures, which the next campaign reads from the summary.
-    pub fn set_rates(&mut self, rates: RecordedRates) {
-        self.rates = rates;
-    }
-
-    /// Returns the rates of the failures.
-    pub fn rates(&self) -> &RecordedRates {
-        &self.rates
-    }
-
     /// Adds tests to the grid of what was covered. A cell without tests shows a gap.
     pub fn add_coverage(&mut self, fault: &str, workload: &str, tests: u64, failing: u64) {
         let row = self.grid.entry(fault.to_owned()).or_default();
@@ -87,8 +75,8 @@ impl Notes {
         cell.failing += failing;
     }
 
-    pub(super) fn lines_for_failure(&self, failure: &SeenFailure) -> Vec<String> {
-        match self.rates.of(failure).filter(|_| failure.runs == 0) {
+    pub(super) fn lines_for_failure(&self, summary: &CampaignSummary, failure: &SeenFailure) -> Vec<String> {
+        match summary.rate_of(failure).filter(|_| failure.runs == 0) {
             Some(rate) => vec![format!(
                 "it showed in {} of {}, followed by {}{}",
                 grouped(rate.failing),

@@ -19,14 +19,9 @@ const PAGE: &str = include_str!("page.html");
 /// Maximum number of failures with the same status; `summary.json` has all.
 const FAILURES_MAX: usize = 200;
 
-/// Returns the page of a campaign.
-pub fn page(summary: &CampaignSummary) -> String {
-    render_page_with_notes(summary, &Notes::default(), false)
-}
-
-/// A page that `is_listed` links to the list of runs.
-pub(super) fn render_page_with_notes(summary: &CampaignSummary, notes: &Notes, is_listed: bool) -> String {
-    let groups = failure_groups(summary, notes)
+/// Returns the page of a campaign. One that `is_listed` links to the list of runs.
+pub fn page(summary: &CampaignSummary, notes: &Notes, is_listed: bool) -> String {
+    let groups = failure_groups(summary)
         .into_iter()
         .map(|(heading, failures)| failure_group_view(heading, &failures, summary, notes));
     let facts = [
@@ -117,7 +112,7 @@ fn failure_group_view(
             sentence => visible(&failure.sentence),
             circumstances => visible(&describe_occurrences(failure, summary)),
             examples => TemplateValue::from_iter(failure.examples.iter().map(|run| failing_run_view(run, summary, notes))),
-            notes => split_code_spans(&notes.lines_for_failure(failure)),
+            notes => split_code_spans(&notes.lines_for_failure(summary, failure)),
             command => failure.examples.first().map(|run| visible(&run.command)),
         }
     });

@@ -7,7 +7,6 @@ use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailingRun, Failu
 use tribunal_history::{FailingSeed, Record as _, Report, SweepSummary, log};
 
 use super::Notes;
-use super::page::render_page_with_notes;
 use crate::words::clip;
 
 /// The seeds of a sweep are in no block.
@@ -71,6 +70,7 @@ pub(crate) fn page(report: &Report, sweep: &SweepSummary, dir: &Path) -> String 
         properties: report.properties.iter().take(1).cloned().collect(),
     };
     let summary = CampaignSummary {
+        rates: Vec::new(),
         name: "sweep".to_owned(),
         block: NO_BLOCK,
         shard: Shard::WHOLE,
@@ -83,7 +83,7 @@ pub(crate) fn page(report: &Report, sweep: &SweepSummary, dir: &Path) -> String 
         cases: vec![case],
         problems: Vec::new(),
     };
-    render_page_with_notes(&summary, &Notes::default(), true)
+    super::page(&summary, &Notes::default(), true)
 }
 
 fn new_failure(id: String, seed: &FailingSeed, report: &Report, started: &str) -> SeenFailure {

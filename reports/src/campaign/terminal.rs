@@ -14,12 +14,7 @@ const FAILURES_MAX: usize = 10;
 
 /// Returns the closing lines of a campaign; `dir` is its directory as the user would write it. The last line is the
 /// verdict.
-pub fn last_lines(summary: &CampaignSummary, dir: &str) -> String {
-    last_lines_with_notes(summary, dir, &Notes::default())
-}
-
-/// Like [`last_lines`], with notes.
-pub fn last_lines_with_notes(summary: &CampaignSummary, dir: &str, notes: &Notes) -> String {
+pub fn last_lines(summary: &CampaignSummary, dir: &str, notes: &Notes) -> String {
     let mut text = String::new();
     for (heading, lines) in &notes.sections {
         let _ = writeln!(text, "{}:", sanitize_log_line(heading));
@@ -28,7 +23,7 @@ pub fn last_lines_with_notes(summary: &CampaignSummary, dir: &str, notes: &Notes
         }
     }
     let dir = dir.trim_end_matches('/');
-    for (heading, failures) in failure_groups(summary, notes) {
+    for (heading, failures) in failure_groups(summary) {
         for failure in failures.iter().take(FAILURES_MAX) {
             let _ = writeln!(text, "{heading}: {}", sanitize_log_line(&failure.id));
             for line in failure_lines(failure, summary, dir, notes) {
@@ -61,7 +56,7 @@ fn failure_lines(failure: &SeenFailure, summary: &CampaignSummary, dir: &str, no
 
     let mut lines = vec![describe_occurrences(failure, summary)];
     lines.extend((failure.runs > 0).then(|| failure.sentence.clone()));
-    lines.extend(notes.lines_for_failure(failure));
+    lines.extend(notes.lines_for_failure(summary, failure));
     if let Some(example) = failure.examples.first().filter(|example| !example.command.is_empty()) {
         lines.push(format!("repeat: {}", example.command));
         if let Some(run) = &example.dir {

@@ -13,8 +13,9 @@ pub fn commands_by_directory(report: &Report) -> Vec<TemplateValue> {
     };
     let has = |name: &str| report.files.iter().any(|file| file == name);
     let has_failed = report.verdict.outcome == RunOutcome::Violation;
-    // A run on processes records `run --from` first, and the command that started it last.
-    let is_repeatable = first.contains(" run --from ");
+    // A run on processes records its repetition first, and the command that started it last. Stored reports may
+    // repeat it with `run --from`.
+    let is_repeatable = first.contains(" rerun ") || first.contains(" run --from ");
     let original = report.commands.last().filter(|_| is_repeatable).unwrap_or(first);
 
     let mut steps = Vec::new();
@@ -24,7 +25,7 @@ pub fn commands_by_directory(report: &Report) -> Vec<TemplateValue> {
             steps.push(("Reduce it to the few faults that matter", "shrink ."));
             steps.push(("Find out when the failure became inevitable", "replay --reseed ."));
         }
-    } else if is_repeatable && has_failed && !first.contains(" --system ") {
+    } else if is_repeatable && has_failed && !first.contains(" --system ") && !first.contains(" --trust ") {
         // With `--system`, the run starts the user's programs, whose paths are relative to another directory.
         steps.push(("See how often it fails", "rerun . --repeat 10"));
     }

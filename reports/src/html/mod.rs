@@ -50,16 +50,11 @@ const MODULES: [&str; 11] = [
 ];
 
 /// For operations that no model describes.
-pub(crate) const NO_ANNOTATIONS: Annotate = |_, _| Vec::new();
+pub const NO_ANNOTATIONS: Annotate = |_, _| Vec::new();
 
 /// Returns the page of a run.
 pub fn html(report: &Report, events: &[Event]) -> String {
-    html_with(report, events, &[])
-}
-
-/// Returns the page of a run with the traces that led to its findings, as far as there are any.
-pub fn html_with(report: &Report, events: &[Event], traces: &[Option<Sequence>]) -> String {
-    render_run_page(report, events, traces, None, NO_ANNOTATIONS)
+    render_run_page(report, events, &[], None, NO_ANNOTATIONS)
 }
 
 /// Returns the page of a run, with the logs in the run directory `dir`.

@@ -20,9 +20,9 @@ use crate::html::logs::node_log;
 use crate::log_clues::is_routine;
 use crate::words::{self, moment, plural};
 
-mod earlier;
+mod stored;
 
-pub use self::earlier::{add_findings, cause};
+pub use self::stored::cause;
 
 const NO_CRASH: &str = "no-crash";
 const RECOVERY: &str = "progress-after-heal";

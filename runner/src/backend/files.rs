@@ -14,7 +14,6 @@ use tribunal_world_process::{own_executable, sha256_file};
 
 use crate::backend::{Test, recording};
 use crate::checks::history::CheckedHistory;
-use crate::checks::observations::Measurements;
 use crate::checks::observations::Observations;
 use crate::checks::retries;
 use crate::checks::run::FinishedRun;
@@ -150,8 +149,8 @@ pub(crate) fn check_and_report(
         remove_node_data(dir);
     }
     write_panics(dir, seen)?;
-    write_statuses_and_moves(dir, finished.measured, results.outcome())?;
-    if let Some((probes, promise)) = finished.measured.quorum.as_ref().zip(spec.config.quorum) {
+    write_statuses_and_moves(dir, finished.seen, results.outcome())?;
+    if let Some((probes, promise)) = finished.seen.quorum.as_ref().zip(spec.config.quorum) {
         let path = dir.path().join(ProbeTable::FILE);
         let table = probes.table(spec.clients.workload.name(), promise);
         table.save(&path).map_err(RunError::write(path))?;
@@ -165,7 +164,7 @@ pub(crate) fn check_and_report(
     let real_nodes = (!spec.system.has_virtual_time).then_some(RealNodes {
         dir: dir.path(),
         events: &events,
-        power_losses: &finished.measured.power_losses,
+        power_losses: &finished.seen.power_losses,
     });
     let mut rendered = results.render(
         policy,
@@ -173,7 +172,7 @@ pub(crate) fn check_and_report(
             real_nodes,
             cluster: Some(ClusterTraces {
                 events: &events,
-                statuses: &finished.measured.statuses,
+                statuses: &finished.seen.statuses,
                 checks: spec.system.status_checks,
             }),
             ..test.report_sources()
@@ -185,8 +184,8 @@ pub(crate) fn check_and_report(
 }
 
 /// Writes the changes of the nodes' statuses, and the moves from which `tribunal shrink` chooses.
-fn write_statuses_and_moves(dir: &RunDir, measured: &Measurements, outcome: RunOutcome) -> Result<(), RunError> {
-    let changes = measured.statuses.changes();
+fn write_statuses_and_moves(dir: &RunDir, seen: &Observations, outcome: RunOutcome) -> Result<(), RunError> {
+    let changes = seen.statuses.changes();
     if !changes.is_empty() {
         let path = dir.path().join(status::FILE);
         let lines = status::to_json_lines(changes).map_err(io::Error::from);
@@ -195,18 +194,14 @@ fn write_statuses_and_moves(dir: &RunDir, measured: &Measurements, outcome: RunO
             .map_err(RunError::write(path))?;
     }
 
-    if let Some(events) = measured
-        .set_history
-        .as_ref()
-        .filter(|_| outcome == RunOutcome::Violation)
-    {
+    if let Some(events) = seen.set_history.as_ref().filter(|_| outcome == RunOutcome::Violation) {
         let path = dir.path().join(retries::HISTORY_FILE);
         write_history(&path, events).map_err(RunError::write(path))?;
     }
 
-    if outcome == RunOutcome::Violation && !measured.walk_moves.is_empty() {
+    if outcome == RunOutcome::Violation && !seen.walk_moves.is_empty() {
         let path = dir.path().join(MadeMoves::FILE);
-        MadeMoves::new(&measured.walk_moves)
+        MadeMoves::new(&seen.walk_moves)
             .save(&path)
             .map_err(RunError::write(path))?;
     }

@@ -20,7 +20,7 @@ use tribunal_world_maelstrom::{Cluster, Config, Faults, Printer, Statistics, jou
 
 use super::{BackendDriver, command_for_run_dir, directory_name};
 use crate::backend::{Backend, Test};
-use crate::checks::observations::{Measurements, Observations, troubles};
+use crate::checks::observations::{Observations, troubles};
 use crate::config::capabilities::{Capabilities, DiskModel, Leadership, ReplicaComparison, SystemTraits};
 use crate::config::check::SpecificationUnderModel;
 use crate::config::nemesis::walk::time_before_walk;
@@ -55,7 +55,7 @@ impl MaelstromSettings {
         ensure!(cluster.nodes.iter().all_unique(), "--nodes names a node twice");
         let nodes = u16::try_from(cluster.nodes.len()).context("--nodes names too many nodes")?;
         let mut models = self.consistency_models.iter().copied().unique().collect_vec();
-        if let Some(model) = models.iter().find(|model| !model.nearest().is_of_transactions()) {
+        if let Some(model) = models.iter().find(|model| !model.is_of_transactions()) {
             let hint = format!("see `{} list consistency`", program());
             bail!("--consistency-models: {model} is not a transactional model; {hint}");
         }
@@ -82,11 +82,7 @@ impl MaelstromSettings {
         }
 
         let mut workload = MaelstromWorkload::new(kind, self.key_count, self.max_writes_per_key, self.max_txn_length);
-        if kind.is_eventually_consistent()
-            || models
-                .iter()
-                .any(|model| *model != Consistency::StrictSerializable.into())
-        {
+        if kind.is_eventually_consistent() || models.iter().any(|model| *model != Consistency::StrictSerializable) {
             workload.set_recovery_time(self.recovery_time);
         }
         let mut registry = Registry::default();
@@ -182,7 +178,7 @@ impl BackendDriver for Config {
         Ok(Capabilities::new(self.traits(), Faults::kinds()))
     }
 
-    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Measurements)> {
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, Observations> {
         Box::pin(run_cluster(self, run))
     }
 
@@ -198,8 +194,8 @@ impl BackendDriver for Config {
     }
 }
 
-/// Does everything between the start and the end of the cluster. Also returns the properties of its network.
-async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Measurements) {
+/// Does everything between the start and the end of the cluster.
+async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> Observations {
     let recorder = run.recorder;
     let stop = run.stop;
     let mut seen = Observations::default();
@@ -215,11 +211,9 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Meas
         Ok(cluster) => cluster,
         Err(error) => {
             seen.harness_errors.push(not_started(error.to_string()));
-            return (seen, Measurements::default());
+            return seen;
         }
     };
-    let mut of_phases = Measurements::default();
-    let mut exits = Vec::new();
     match unless_stopped(stop, world.ready()).await {
         Some(Ok(())) => {
             seen.started = true;
@@ -231,11 +225,11 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Meas
                 std::future::pending().await
             };
             tokio::select! {
-                measured = phases.run(run.schedule, &mut seen) => of_phases = measured,
+                () = phases.run(run.schedule, &mut seen) => {}
                 () = supervised => {}
             }
             seen.unexpected_exits = world.failures();
-            exits = world.crashes();
+            seen.exits = world.crashes();
         }
         Some(Err(error)) => seen.harness_errors.push(not_started(error)),
         None => {}
@@ -246,15 +240,8 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Meas
         .map_err(|error| seen.harness_errors.push(error.to_string()));
     let properties =
         statistics.map(|statistics| network_properties(&statistics, counts.ok + counts.fail + counts.info));
-    let measured = Measurements {
-        properties: properties.unwrap_or_default(),
-        extra_final_reads: of_phases.extra_final_reads,
-        has_final_restart: of_phases.has_final_restart,
-        unreadable_keys: of_phases.unreadable_keys,
-        exits,
-        ..Measurements::default()
-    };
-    (seen, measured)
+    seen.properties.extend(properties.unwrap_or_default());
+    seen
 }
 
 /// Describes the traffic of a run. None of these properties can fail: a new leader, for example, may repeat a response

@@ -25,7 +25,7 @@ use tribunal_world_process::{ClusterConfig, System};
 
 pub use self::test::Test;
 use crate::checks::agreement::MinimalRepro;
-use crate::checks::observations::{Measurements, Observations};
+use crate::checks::observations::Observations;
 use crate::config::capabilities::{Capabilities, SystemTraits};
 use crate::config::extensions::Extensions;
 use crate::config::settings::values::WorldName;
@@ -115,7 +115,7 @@ pub(crate) trait BackendDriver {
     }
 
     /// Starts the cluster in real time, runs the phases, and stops it.
-    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Measurements)>;
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, Observations>;
 
     /// Returns true if two runs at the same time would get in each other's way.
     fn runs_collide(&self) -> bool {

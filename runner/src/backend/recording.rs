@@ -128,7 +128,7 @@ mod tests {
 
     use super::*;
     use crate::checks::load::MachineLoad;
-    use crate::checks::observations::{Measurements, Observations};
+    use crate::checks::observations::Observations;
     use crate::checks::run::FinishedRun;
     use crate::config::resolve::tests::resolved;
     use crate::output::{Sources, report::evaluate_run};
@@ -160,7 +160,6 @@ mod tests {
             spec,
             schedule: &Schedule::default(),
             seen,
-            measured: &Measurements::default(),
             load: &MachineLoad::default(),
         };
         let evaluated = evaluate(spec, ClosedRecording::File { path, count }, |checked| {

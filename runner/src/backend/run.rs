@@ -33,9 +33,6 @@ use crate::backend::{Test, files};
 use crate::checks::liveness::{STALL_MAX, describe_stall};
 use crate::checks::load::MachineLoad;
 use crate::checks::run::FinishedRun;
-#[cfg(feature = "bundled")]
-#[doc(hidden)]
-pub use crate::compat::run;
 use crate::config::spec::{OptionalFeature, RunSpec};
 use crate::execution::built_in_client::ActiveClient;
 use crate::execution::fail_fast::PeriodicCheck;
@@ -45,7 +42,7 @@ use crate::output::{RunError, describe_finding};
 use crate::support::waiting::{unless_stopped, with_timeout};
 use crate::verdict::outcome::ExitPolicy;
 
-/// Interval at which the history is flushed, the display refreshed, and stalls of Tribunal itself measured.
+/// Interval at which the history is flushed, the display refreshed, and stalls of Tribunal itself seen.
 const TICK: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run_test(
@@ -104,15 +101,16 @@ pub(crate) async fn run_test(
 
     // The driver starts the cluster, runs all phases and stops it. It returns its failures as observations, so even a
     // cluster that never started gets a report.
-    let ((mut seen, mut measured), stall_max) = harness.scope(supervise(run, driver.run_cluster(run))).await;
+    let (mut seen, stall_max) = harness.scope(supervise(run, driver.run_cluster(run))).await;
     drop(logs);
 
-    measured.statuses = recorder.with_statuses(std::mem::take);
-    measured.output = spec.checks.extensions.read_node_output(dir.path());
-    measured.properties.extend(triggers::record::properties(dir.path()));
+    seen.statuses = recorder.with_statuses(std::mem::take);
+    seen.output = spec.checks.extensions.read_node_output(dir.path());
+    seen.properties.extend(triggers::record::properties(dir.path()));
     if let Some(client) = &built_in {
-        measured.properties.extend(client.finish(&mut seen).await);
-        measured.overlapping_transactions = client.client.overlapping_transactions();
+        let properties = client.finish(&mut seen).await;
+        seen.properties.extend(properties);
+        seen.overlapping_transactions = client.client.overlapping_transactions();
     }
     seen.add_harness_errors(harness.errors());
     seen.stall_max = stall_max;
@@ -130,7 +128,6 @@ pub(crate) async fn run_test(
         spec: &run.refined_spec(),
         schedule: &schedule,
         seen: &seen,
-        measured: &measured,
         load: &load,
     };
     let report = files::check_and_report(test, &dir, &recorder, finished, policy, progress)?;

@@ -11,13 +11,12 @@ use itertools::Itertools as _;
 use tribunal_clients::{Api, BuiltInClient, Endpoint, Options, Url};
 use tribunal_history::{Fault, FaultKind, NodeId};
 use tribunal_nemesis::{Effect, FaultError, Target};
-use tribunal_reports::shell_word;
 use tribunal_workload::FaultyClient;
 use tribunal_world::{TaskLost, World};
 use tribunal_world_process::{Harness, MessageClient, ToolEnv};
 
 use super::{BackendDriver, command_for_run_dir, directory_name};
-use crate::checks::observations::{Measurements, Observations};
+use crate::checks::observations::Observations;
 use crate::config::capabilities::{BackendFeature, Capabilities, DiskModel, Leadership, SystemTraits};
 use crate::config::client::ClientChoice;
 use crate::config::extensions::Extensions;
@@ -161,20 +160,13 @@ impl BackendDriver for Servers {
         Ok(capabilities)
     }
 
-    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Measurements)> {
-        Box::pin(async move { (self.run(run).await, Measurements::default()) })
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, Observations> {
+        Box::pin(self.run(run))
     }
 
     fn name_and_commands(&self, spec: &RunSpec, dir: &Path) -> (String, Vec<String>) {
-        let urls = self
-            .urls
-            .iter()
-            .map(|url| format!(" --url {}", shell_word(&url.to_string())));
-        let again = format!(
-            "{}{} --repeat 10",
-            command_for_run_dir("run --from", dir),
-            urls.format("")
-        );
+        // `rerun` contacts the recorded servers only if the user trusts the directory.
+        let again = format!("{} --trust --repeat 10", command_for_run_dir("rerun", dir));
         (
             directory_name(dir),
             vec![again, command_for_run_dir("check", dir), spec.record.command()],

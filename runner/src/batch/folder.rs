@@ -12,7 +12,6 @@ use tribunal_clients::redact_argument;
 use tribunal_history::campaign::{CampaignPlan, CampaignRun, Shard};
 use tribunal_history::{Record as _, RecordError, file};
 
-use super::earlier;
 use super::plan::{CASES_MAX, RUNS_MAX, contains, redact_cases, sanitize_name};
 use super::record::RunRecord;
 
@@ -147,15 +146,7 @@ impl Folder {
         &self.path
     }
 
-    /// Appends the line of a run.
-    ///
-    /// # Errors
-    /// If the line cannot be written.
-    pub fn append(&mut self, run: &CampaignRun) -> Result<(), FolderError> {
-        self.append_record(&earlier::read_run(run))
-    }
-
-    pub(crate) fn append_record(&mut self, run: &RunRecord) -> Result<(), FolderError> {
+    pub(crate) fn append(&mut self, run: &RunRecord) -> Result<(), FolderError> {
         let line = format!("{}\n", run.to_line());
         let written = self.log.write_all(line.as_bytes());
         written.map_err(io_error(&self.path.join(LOG_FILE)))
@@ -263,17 +254,8 @@ fn describe_shard(plan: &CampaignPlan) -> String {
     format!("it is shard {}/{}", plan.shard.number, plan.shard.of)
 }
 
-/// Calls `each` with every run that is recorded in the directory
-/// at `path`, and returns what is wrong with the other lines.
-///
-/// # Errors
-/// If the log cannot be read at all.
-pub fn visit(path: &Path, plan: &CampaignPlan, mut each: impl FnMut(CampaignRun)) -> Result<Vec<String>, FolderError> {
-    visit_records(path, plan, |run| each(run.to_campaign_run()))
-}
-
-/// Like [`visit`], with the results of each run.
-pub(crate) fn visit_records(
+/// Calls `each` with every run that is recorded in the directory at `path`, and returns what is wrong with the other lines.
+pub(crate) fn visit(
     path: &Path,
     plan: &CampaignPlan,
     mut each: impl FnMut(RunRecord),
@@ -374,16 +356,6 @@ pub fn copy_run(from: &Path, to: &Path, dir: &str) -> Result<(), FolderError> {
     copy_dir_recursively(&from.join(dir), &to)
 }
 
-/// Copies the run directory `from` to `to`, and follows links in the paths of both.
-///
-/// # Errors
-/// If the directory does not exist or cannot be written.
-#[deprecated(note = "use `copy_run`, which stays inside of the campaigns' folders")]
-pub fn bring(from: &Path, to: &Path) -> Result<(), FolderError> {
-    fs::create_dir_all(to).map_err(io_error(to))?;
-    copy_dir_recursively(from, &fs::canonicalize(to).map_err(io_error(to))?)
-}
-
 fn copy_dir_recursively(from: &Path, to: &Path) -> Result<(), FolderError> {
     match file::create_dir(to) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(io_error(to)(error)),
@@ -461,7 +433,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("out");
         let mut first = Folder::open(&path, &mut plan(1)).expect("a new folder");
-        first.append(&run(1)).expect("writes");
+        first.append(&crate::batch::earlier::read_run(&run(1))).expect("writes");
         assert!(matches!(
             Folder::open(&path, &mut plan(1)),
             Err(FolderError::Busy { .. })
@@ -474,7 +446,9 @@ mod tests {
         again.started = "day 7".to_owned();
         let mut second = Folder::open(&path, &mut again).expect("the same campaign");
         assert_eq!(again.started, "day 1");
-        second.append(&run(2)).expect("writes");
+        second
+            .append(&crate::batch::earlier::read_run(&run(2)))
+            .expect("writes");
         drop(second);
         assert_eq!(seeds(&path, &plan(1)), (vec![1, 2], Vec::new()));
     }

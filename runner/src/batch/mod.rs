@@ -20,8 +20,3 @@ mod totals;
 pub(crate) use self::executor::{Batch, FinishedTest, TestSource};
 pub use self::executor::{StopRule, in_turn};
 pub use self::totals::Totals;
-
-/// The failures of a report.
-pub mod failure {
-    pub use crate::batch::earlier::failures;
-}

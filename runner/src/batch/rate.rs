@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_history::campaign::RecordedRate;
 use tribunal_history::campaign::{CampaignSummary, CaseSummary, SeenFailure};
 use tribunal_history::{Outcome, PropertyClass};
-use tribunal_reports::campaign::RecordedRate;
 
 use super::record::RunRecord;
 use super::summary::system_of;

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use tribunal_history::campaign::{CampaignPlan, CampaignSummary, FailureStatus};
 use tribunal_reports::EXCEPTIONS_TITLE;
-use tribunal_reports::campaign::{Notes, RecordedRates};
+use tribunal_reports::campaign::Notes;
 
 use super::exceptions::SurvivedExceptions;
 use super::folder;
@@ -32,7 +32,6 @@ pub struct Results {
     pub(crate) warnings: Vec<String>,
     /// The earlier batch whose failures do not count.
     baseline: Option<CampaignSummary>,
-    baseline_rates: RecordedRates,
     exceptions: SurvivedExceptions,
     allowed: Vec<CoverageGap>,
 }
@@ -47,7 +46,7 @@ impl Results {
         let folder = Folder::open(path, &mut plan)?;
         let mut done = BTreeSet::new();
         let mut exceptions = SurvivedExceptions::default();
-        folder::visit_records(path, &plan, |run| {
+        folder::visit(path, &plan, |run| {
             exceptions.add(&run);
             done.insert((run.case, run.seed));
         })?;
@@ -58,7 +57,6 @@ impl Results {
             problems: Vec::new(),
             warnings: Vec::new(),
             baseline: None,
-            baseline_rates: RecordedRates::default(),
             exceptions,
             allowed: Vec::new(),
         })
@@ -87,23 +85,12 @@ impl Results {
     pub(crate) fn append(&mut self, run: &RunRecord) -> Result<(), FolderError> {
         self.done.insert((run.case, run.seed));
         self.exceptions.add(run);
-        self.folder.append_record(run)
+        self.folder.append(run)
     }
 
     /// Returns true if the logs of a run are the first with some exception.
     pub(crate) fn has_new_exception(&self, run: &RunRecord) -> bool {
         self.exceptions.would_list_run(run)
-    }
-
-    /// Sets the rates from the baseline's `summary.json`. Without them, none of its failures counts as fixed.
-    pub fn set_baseline_rates(&mut self, rates: RecordedRates) {
-        self.baseline_rates = rates;
-    }
-
-    fn new_tally(&self) -> Tally<'_> {
-        let mut tally = Tally::new(self.plan());
-        tally.baseline_rates.clone_from(&self.baseline_rates);
-        tally
     }
 
     /// Treats the failures of `baseline` like accepted ones while the batch runs.
@@ -143,8 +130,8 @@ impl Results {
             today: &today(),
             policy: &ExitPolicy::default(),
         };
-        let mut tally = self.new_tally();
-        tally.add_record(run);
+        let mut tally = Tally::new(self.plan());
+        tally.add(run);
         let failures = tally.finish(&comparison, Vec::new(), false).failures.into_iter();
         failures
             .filter(|failure| failure.counts && failure.status != FailureStatus::Follows)
@@ -160,26 +147,24 @@ impl Results {
         mut own: Option<&mut dyn BatchCoverage>,
     ) -> anyhow::Result<(CampaignSummary, Notes)> {
         let path = self.path();
-        let mut tally = self.new_tally();
-        let damaged = folder::visit_records(path, &self.plan, |mut run| {
+        let mut tally = Tally::new(self.plan());
+        let damaged = folder::visit(path, &self.plan, |mut run| {
             if let Some(own) = &mut own {
                 own.count(&mut run);
             }
-            tally.add_record(&run);
+            tally.add(&run);
         })?;
         tally.allowed.clone_from(&self.allowed);
         if let Some(own) = &own {
             tally.end_search(own.properties(), own.untested_faults());
         }
 
-        let (mut summary, rates) =
-            tally.finish_with_rates(comparison, [self.problems.clone(), damaged].concat(), interrupted);
+        let mut summary = tally.finish(comparison, [self.problems.clone(), damaged].concat(), interrupted);
         let mut notes = own.map(|own| own.annotate(&mut summary)).unwrap_or_default();
-        notes.set_rates(rates);
         notes.add_section(EXCEPTIONS_TITLE, self.exceptions.lines());
         notes.add_brief_section(EXCEPTIONS_TITLE, self.exceptions.lines());
         notes.add_warnings(self.warnings(&summary));
-        tribunal_reports::campaign::write_with_notes(path, &summary, &notes)
+        tribunal_reports::campaign::write(path, &summary, &notes)
             .with_context(|| format!("cannot write the report in {}", path.display()))?;
         if !interrupted {
             self.mark_finished()?;

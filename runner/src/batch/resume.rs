@@ -256,6 +256,7 @@ mod tests {
             drop(with_one_result(dir.path()));
             fs::remove_file(dir.path().join(STATE_FILE)).expect("removed");
             let summary = CampaignSummary {
+                rates: Vec::new(),
                 outcome,
                 ..summary(&plan(&[]), &[], None)
             };

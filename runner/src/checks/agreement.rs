@@ -453,12 +453,6 @@ pub fn grouped_by(each: impl Iterator<Item = (NodeId, String)>) -> String {
         .join(if groups.len() == 2 { ", but " } else { ", " })
 }
 
-// Names from earlier releases.
-
-/// Former name of [`MemberContents`].
-#[deprecated(note = "renamed to `MemberContents`")]
-pub type Held = MemberContents;
-
 #[cfg(test)]
 mod tests {
     use tribunal_history::Outcome;
@@ -552,7 +546,7 @@ mod tests {
 
     #[test]
     fn agreement_property_requires_a_comparison() {
-        let verdict = |agreement: &Agreement, nodes| agreement.property(nodes).verdict;
+        let verdict = |agreement: &Agreement, nodes| agreement.assess(nodes).verdict();
         let none = Agreement::default();
         assert_eq!(verdict(&none, 3), Outcome::Vacuous);
         let empty = Agreement { compared: 3, ..none };

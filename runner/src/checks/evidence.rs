@@ -5,12 +5,11 @@ use std::fs::{self, File};
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use tribunal_checker::raft::{Changes, DurableLog, Files, IncarnationEvents, Proof, prove_with_finding};
+use tribunal_checker::raft::{Changes, DurableLog, Files, IncarnationEvents, Proof, prove};
 use tribunal_history::evidence::{self, Decoded, SnapshotOrigin};
 use tribunal_history::text::plural;
 use tribunal_history::{Evidence, Finding, Incarnation, NodeId};
 
-pub use crate::compat::outcome::acknowledged;
 use crate::support::grouped;
 use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty};
@@ -22,7 +21,7 @@ pub(crate) fn check_acknowledged_writes(dir: &Path) -> (Assessed, Option<Finding
     let (assessment, finding) = match read_folder(&dir.join("evidence")) {
         Err(why) => (Assessment::undecided(format!("not checked: {why}")), None),
         Ok(RunEvidence { lives, .. }) => {
-            let (proof, finding) = prove_with_finding(ACKNOWLEDGED, &lives, &read_disk_logs(&dir.join("nodes")));
+            let (proof, finding) = prove(ACKNOWLEDGED, &lives, &read_disk_logs(&dir.join("nodes")));
             (assess_durability_proof(&proof), finding)
         }
     };
@@ -245,18 +244,6 @@ impl Snapshots {
     }
 }
 
-// Names from earlier releases.
-
-/// Former name of [`RunEvidence`].
-#[deprecated(note = "renamed to `RunEvidence`")]
-pub type Lives = RunEvidence;
-
-/// Former name of [`read_folder`].
-#[deprecated(note = "renamed to `read_folder`")]
-pub fn lives(folder: &Path) -> Result<RunEvidence, String> {
-    read_folder(folder)
-}
-
 #[cfg(test)]
 mod tests {
     use tribunal_history::Property;
@@ -264,6 +251,10 @@ mod tests {
     use tribunal_history::{LogIndex, Outcome, Term};
 
     use super::*;
+
+    fn acknowledged(dir: &Path) -> Property {
+        check_acknowledged_writes(dir).0.into()
+    }
 
     /// Creates a run directory with an evidence file for each name, in which the node boots at the given time.
     fn run(files: &[(&str, u16, u64)]) -> tempfile::TempDir {

@@ -35,7 +35,7 @@ use crate::verdict::{Assessment, BuiltInProperty, Cause, harness_status};
 use tribunal_nemesis::walk::plan::Move;
 
 /// Observations of the runner that are not in the history.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct Observations {
     /// True if the cluster was up at all.
     pub started: bool,
@@ -71,6 +71,43 @@ pub struct Observations {
     pub interrupted: bool,
     /// True if the run ended before its time, for any reason: phases that it did not reach prove nothing.
     pub is_cut_short: bool,
+    /// The properties that a backend, a built-in client or the triggers have decided themselves.
+    pub(crate) properties: Vec<Assessed>,
+    pub(crate) output: NodeOutput,
+    /// Present if a failover is promised, or if some nodes served none of the routed clients after the heal.
+    pub(crate) followers: Option<FollowerProbeResult>,
+    pub(crate) follower_reads: FollowerReads,
+    /// The time from which the clients of the workload sent no new requests.
+    pub(crate) clients_stopped: Option<Duration>,
+    pub(crate) quorum: Option<QuorumProbes>,
+    pub(crate) partial_partitions: Vec<PartitionRound>,
+    /// An example of the writes that a majority did not recall.
+    pub(crate) missed_write: Option<Finding>,
+    /// An example of what violates [`Self::acknowledged`].
+    pub(crate) unproved_write: Option<Finding>,
+    /// The nodes that have created no file in their data directories.
+    pub(crate) nodes_without_files: Vec<NodeId>,
+    /// The files that nodes had open for writing, and that no power failure affects.
+    pub(crate) files_outside_data: BTreeSet<PathBuf>,
+    /// The number of transactions that began while the server had another one open, if the client can tell.
+    pub(crate) overlapping_transactions: Option<u64>,
+    /// The number of successful final reads of the keys of a walk that are not in its sample.
+    pub(crate) extra_final_reads: u64,
+    /// The exits that [`Self::unexpected_exits`] describes.
+    pub(crate) exits: Vec<NodeExit>,
+    /// The cause of the first of [`Self::faulty_code`].
+    pub(crate) panic_cause: Option<Cause>,
+    pub(crate) power_losses: Vec<PowerLoss>,
+    /// For each node that kept serving other keys, those that it never returned.
+    pub(crate) unreadable_keys: BTreeMap<NodeId, BTreeSet<String>>,
+    /// True if all nodes were restarted at the end.
+    pub(crate) has_final_restart: bool,
+    pub(crate) statuses: StatusLog,
+    /// The latest moves of the walks, each with its time in the history.
+    pub(crate) walk_moves: Vec<(u64, Move)>,
+    pub(crate) walk_openings: Vec<String>,
+    /// The history of the set beside the registers of a walk.
+    pub(crate) set_history: Option<Vec<Event>>,
 }
 
 impl Observations {
@@ -95,48 +132,6 @@ impl Observations {
         // They are the cause of the errors that the phases have seen.
         self.harness_errors.splice(..0, errors);
     }
-}
-
-/// Further observations, for which the released [`Observations`] has no fields.
-#[derive(Debug, Default)]
-pub(crate) struct Measurements {
-    /// The properties that a backend, a built-in client or the triggers have decided themselves.
-    pub properties: Vec<Assessed>,
-    pub output: NodeOutput,
-    /// Present if a failover is promised, or if some nodes served none of the routed clients after the heal.
-    pub followers: Option<FollowerProbeResult>,
-    pub follower_reads: FollowerReads,
-    /// The time from which the clients of the workload sent no new requests.
-    pub clients_stopped: Option<Duration>,
-    pub quorum: Option<QuorumProbes>,
-    pub partial_partitions: Vec<PartitionRound>,
-    /// An example of the writes that a majority did not recall.
-    pub missed_write: Option<Finding>,
-    /// An example of what violates [`Observations::acknowledged`].
-    pub unproved_write: Option<Finding>,
-    /// The nodes that have created no file in their data directories.
-    pub nodes_without_files: Vec<NodeId>,
-    /// The files that nodes had open for writing, and that no power failure affects.
-    pub files_outside_data: BTreeSet<PathBuf>,
-    /// The number of transactions that began while the server had another one open, if the client can tell.
-    pub overlapping_transactions: Option<u64>,
-    /// The number of successful final reads of the keys of a walk that are not in its sample.
-    pub extra_final_reads: u64,
-    /// The exits that [`Observations::unexpected_exits`] describes.
-    pub exits: Vec<NodeExit>,
-    /// The cause of the first of [`Observations::faulty_code`].
-    pub panic_cause: Option<Cause>,
-    pub power_losses: Vec<PowerLoss>,
-    /// For each node that kept serving other keys, those that it never returned.
-    pub unreadable_keys: BTreeMap<NodeId, BTreeSet<String>>,
-    /// True if all nodes were restarted at the end.
-    pub has_final_restart: bool,
-    pub statuses: StatusLog,
-    /// The latest moves of the walks, each with its time in the history.
-    pub walk_moves: Vec<(u64, Move)>,
-    pub walk_openings: Vec<String>,
-    /// The history of the set beside the registers of a walk.
-    pub set_history: Option<Vec<Event>>,
 }
 
 /// The result of making a majority depend on each follower.

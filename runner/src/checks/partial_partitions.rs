@@ -89,7 +89,7 @@ pub(super) fn properties(run: FinishedRun<'_>, events: &[Event]) -> Vec<Assessed
         return Vec::new();
     }
 
-    let rounds = &run.measured.partial_partitions;
+    let rounds = &run.seen.partial_partitions;
     let bound = run.spec.partial_partition_bound();
     let property = decide(rounds, bound);
     if let Some(round) = first_failed(rounds, bound) {

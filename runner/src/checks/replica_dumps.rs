@@ -277,8 +277,3 @@ pub(crate) mod tests {
         BuiltInProperty::MembersAgree.assert_expected_outcomes(cases.map(|dumps| dumps.assess()));
     }
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::NodeDumps as Holdings;

@@ -37,7 +37,7 @@ pub(crate) fn check(spec: &RunSpec, events: &[Event]) -> CheckedSet {
 
 /// Adds the property to a walk whose client could have a set.
 pub(super) fn add_property(run: FinishedRun<'_>, properties: &mut Vec<Assessed>, findings: &mut Vec<Finding>) {
-    if let Some(events) = &run.measured.set_history {
+    if let Some(events) = &run.seen.set_history {
         let CheckedSet(result) = check(run.spec, events);
         properties.push(result.property);
         findings.extend(result.findings.into_iter().map(without_operations));

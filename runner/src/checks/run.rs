@@ -1,7 +1,7 @@
 //! The properties that need the phases and the fault schedule of a live run.
 
 use itertools::Itertools as _;
-use tribunal_checker::ConsistencyModel;
+use tribunal_checker::Consistency;
 use tribunal_history::report::{FaultSummary, LeaderSpan};
 use tribunal_history::text::plural;
 use tribunal_history::{FaultKind, Outcome, Phase, Schedule};
@@ -13,7 +13,7 @@ use super::evidence::Snapshots;
 use super::history::CheckedHistory;
 use super::liveness;
 use super::load::MachineLoad;
-use super::observations::{self, FollowerProbeResult, Measurements, Observations};
+use super::observations::{self, FollowerProbeResult, Observations};
 use crate::config::planted;
 use crate::config::resolve::slow_links;
 use crate::config::spec::RunSpec;
@@ -27,7 +27,6 @@ pub(crate) struct FinishedRun<'a> {
     pub spec: &'a RunSpec,
     pub schedule: &'a Schedule,
     pub seen: &'a Observations,
-    pub measured: &'a Measurements,
     pub load: &'a MachineLoad,
 }
 
@@ -82,7 +81,7 @@ impl<'a> LiveRun<'a> {
             not_tried: &self.injected.not_tried,
             leaders: self.leaders,
             activity: &self.checked.activity,
-            measured: self.run.measured,
+            seen: self.run.seen,
             is_cut_short: self.run.seen.is_cut_short,
         }
     }
@@ -114,7 +113,7 @@ impl<'a> LiveRun<'a> {
 
     /// A write of a walk earns a final read at each node even if it fails, so those reads prove no load.
     fn enough_operations_property(&self) -> Assessed {
-        let extra = self.run.measured.extra_final_reads;
+        let extra = self.run.seen.extra_final_reads;
         let mut property =
             enough_operations_property(self.successes().saturating_sub(extra), self.run.spec.checks.ok_min);
         if extra > 0 {
@@ -131,15 +130,15 @@ impl<'a> LiveRun<'a> {
         if self.run.seen.started {
             properties.extend(self.coverage().properties());
             properties.push(self.run.concurrency_property(self.checked));
-            properties.extend(self.run.measured.follower_reads.property(self.run.spec));
+            properties.extend(self.run.seen.follower_reads.property(self.run.spec));
         }
     }
 
     /// Adds the rows that describe the test itself.
     pub(super) fn add_measurements(&self, properties: &mut Vec<Assessed>) {
         let FinishedRun { spec, seen, load, .. } = self.run;
-        let has_partial_partitions = !self.run.measured.partial_partitions.is_empty();
-        let outages = self.checked.activity.outages.until(self.run.measured.clients_stopped);
+        let has_partial_partitions = !self.run.seen.partial_partitions.is_empty();
+        let outages = self.checked.activity.outages.until(self.run.seen.clients_stopped);
         let pauses_for_upgrades = spec.has_walk() && spec.config.max_outage.is_none();
         properties.extend(outages.longest_outage(self.faults, has_partial_partitions, pauses_for_upgrades));
         if spec.system.has_configured_client {
@@ -176,7 +175,7 @@ impl<'a> LiveRun<'a> {
             (spec.system.has_configured_client && !bypassed.is_empty()).then(|| FollowerProbeResult::Bypassed {
                 nodes: bypassed.iter().copied().collect(),
             });
-        let probe = self.run.measured.followers.as_ref().or(bypassed.as_ref());
+        let probe = self.run.seen.followers.as_ref().or(bypassed.as_ref());
         properties.extend(
             probe.map(|probe| liveness::follower_liveness_property(spec.failover_bound(), probe, seen, events, load)),
         );
@@ -185,7 +184,7 @@ impl<'a> LiveRun<'a> {
         properties.extend(super::skipped_claims::properties(spec));
         properties.extend(super::skipped_claims::unused_property(spec, faults));
 
-        let outages = &checked.activity.outages.until(self.run.measured.clients_stopped);
+        let outages = &checked.activity.outages.until(self.run.seen.clients_stopped);
         let availability_check = |limit| AvailabilityCheck {
             limit,
             members: spec.members_min().into(),
@@ -226,7 +225,7 @@ impl FinishedRun<'_> {
     /// Transactions that run one after the other satisfy every isolation level. A pooler can queue them without the
     /// history showing it, so the count of a SQL client takes precedence.
     fn concurrency_property(self, checked: &CheckedHistory<'_>) -> Assessed {
-        BuiltInProperty::Concurrency.property(match self.measured.overlapping_transactions {
+        BuiltInProperty::Concurrency.property(match self.seen.overlapping_transactions {
             Some(count) => Assessment::pass_if_observed(
                 if checked.activity.overlapping > 0 { count } else { 0 },
                 |count| {
@@ -257,7 +256,7 @@ impl FinishedRun<'_> {
     fn describe_operations(self, checked: &CheckedHistory<'_>, ok: u64) -> String {
         let clients = &self.spec.clients;
         let shown = checked.results.first().map(|main| {
-            let model = main.model.map(ConsistencyModel::adjective).unwrap_or_default();
+            let model = main.model.map(Consistency::adjective).unwrap_or_default();
             let own = clients.workload.summary(&model, clients.keys);
             own.unwrap_or_else(|| main.summary.clone())
         });

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_checker::online::{Follow, Violation};
 use tribunal_checker::revisions::LongHistory;
-use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict, Options, online, transactions};
+use tribunal_checker::{CheckError, Consistency, HistoryVerdict, Options, online, transactions};
 use tribunal_history::report::FunctionCounts;
 use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Event, EventView, Finding, Outcome, Phase, ProcessId, Value};
@@ -128,7 +128,7 @@ pub fn check<E>(
     requested: Option<Consistency>,
     events: impl Iterator<Item = Result<Event, E>>,
 ) -> Result<StreamingResult, E> {
-    let Some(online) = OnlineCheck::new(specification, requested.map(ConsistencyModel::from)) else {
+    let Some(online) = OnlineCheck::new(specification, requested) else {
         return Ok(StreamingResult::Open);
     };
     Ok(match online.check_all(events)? {
@@ -142,8 +142,8 @@ pub fn check<E>(
 
 /// Returns true if this result for a loaded history may replace the violation that a stream has found in it. A check
 /// that ran into a limit, or fell back to a weaker model, may not.
-pub(crate) fn supersedes_stream(outcome: Outcome, model: ConsistencyModel) -> bool {
-    outcome == Outcome::Fail || outcome == Outcome::Pass && model != ConsistencyModel::CounterBounds
+pub(crate) fn supersedes_stream(outcome: Outcome, model: Consistency) -> bool {
+    outcome == Outcome::Fail || outcome == Outcome::Pass && model != Consistency::CounterBounds
 }
 
 /// A check of linearizability that takes one event at a time, and knows when its pass would prove too little.
@@ -158,8 +158,8 @@ pub(crate) struct OnlineCheck {
 
 impl OnlineCheck {
     /// Returns `None` if this specification or model needs the complete history.
-    pub fn new(specification: &str, model: Option<ConsistencyModel>) -> Option<Self> {
-        let is_followed = model.is_none_or(|model| model == Consistency::Linearizable.into());
+    pub fn new(specification: &str, model: Option<Consistency>) -> Option<Self> {
+        let is_followed = model.is_none_or(|model| model == Consistency::Linearizable);
         Some(Self {
             specification: specification.to_owned(),
             follow: online::follow(specification).filter(|_| is_followed)?,
@@ -315,21 +315,16 @@ impl OnlineCheck {
             );
             (Outcome::Pass, counts)
         };
-        let judgement = HistoryVerdict {
-            outcome,
-            consistency: Consistency::Linearizable,
-            specification: self.specification.clone(),
-            partitions: followed.keys,
-            operations,
-            reads: whole(followed.reads),
-            indeterminate: whole(self.totals.info),
-            failed: whole(self.totals.fail),
-            certificates_verified: 0,
-            steps: 0,
-            engine: ENGINE.to_owned(),
-            detail,
-            findings: Vec::from_iter(finding),
-        };
+        let mut judgement = HistoryVerdict::from_counts(&self.specification, Consistency::Linearizable, &[]);
+        judgement.outcome = outcome;
+        judgement.partitions = followed.keys;
+        judgement.operations = operations;
+        judgement.reads = whole(followed.reads);
+        judgement.indeterminate = whole(self.totals.info);
+        judgement.failed = whole(self.totals.fail);
+        judgement.engine = ENGINE.to_owned();
+        judgement.detail = detail;
+        judgement.findings.extend(finding);
         (judgement, followed)
     }
 }
@@ -398,14 +393,6 @@ pub fn check_transactions<E>(
         judgement,
     })))
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{
-    HistoryCounts as Counted, StreamedHistory as Streamed, StreamingResult as Followed, check as judge,
-    check_etcd as judge_etcd, check_transactions as judge_transactions,
-};
 
 #[cfg(test)]
 mod tests {

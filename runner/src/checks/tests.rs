@@ -12,7 +12,7 @@ use super::evidence::Snapshots;
 use super::history::CheckedHistory;
 use super::load::MachineLoad;
 use super::load::tests::SECOND;
-use super::observations::{FaultyCode, FollowerProbeResult, Measurements, Observations};
+use super::observations::{FaultyCode, FollowerProbeResult, Observations};
 use super::run::FinishedRun;
 use crate::config::capabilities::LazyCapabilityProbe;
 use crate::config::resolve::tests::resolved;
@@ -141,7 +141,6 @@ struct Run {
     flag: Option<&'static str>,
     lacks_privileges: bool,
     seen: Observations,
-    measured: Measurements,
 }
 
 fn run(steps: &str, change: impl FnOnce(&mut Run)) -> Report {
@@ -165,7 +164,6 @@ fn run(steps: &str, change: impl FnOnce(&mut Run)) -> Report {
         spec,
         schedule: &Schedule::default(),
         seen: &run.seen,
-        measured: &run.measured,
         load: &MachineLoad::default(),
     };
     report::evaluate_run(
@@ -210,7 +208,7 @@ fn with_clients(run: &mut Run, served_after: Option<Duration>) {
 #[test]
 fn final_reads_of_a_walk_do_not_count_as_load() {
     let steps = "timeout 1, kill, heal, final, read 0, read 0";
-    let reports = [1, 2].map(|extra| run(steps, |run| run.measured.extra_final_reads = extra));
+    let reports = [1, 2].map(|extra| run(steps, |run| run.seen.extra_final_reads = extra));
     let [enough, too_few] = each("enough-operations", reports);
     assert_eq!([enough.verdict(), too_few.verdict()], [Outcome::Pass, Outcome::Fail]);
     assert_eq!(
@@ -280,7 +278,7 @@ fn untested_followers_are_named_without_failing_the_run() {
             reason: "",
         },
     ];
-    let reports = probes.map(|probe| run(HEALTHY, |run| run.measured.followers = Some(probe)));
+    let reports = probes.map(|probe| run(HEALTHY, |run| run.seen.followers = Some(probe)));
     assert_eq!(reports.each_ref().map(|report| report.verdict.exit_code), [0, 1, 0]);
     assert!(reports[2].verdict.headline.ends_with("the followers"));
     BuiltInProperty::Followers.assert_expected_outcomes(each("followers", reports));
@@ -292,9 +290,9 @@ fn power_failure_coverage_needs_write_data_file_and_later_read() {
         default_report("kill, write 1, read 1"),
         default_report("write 1, read 1, kill"),
         default_report("begin 1, kill, finish 0, read 1"),
-        run(HEALTHY, |run| run.measured.nodes_without_files = vec![NodeId(1)]),
+        run(HEALTHY, |run| run.seen.nodes_without_files = vec![NodeId(1)]),
         run(HEALTHY, |run| {
-            run.measured.files_outside_data = ["a.log".into(), "wal/1".into()].into()
+            run.seen.files_outside_data = ["a.log".into(), "wal/1".into()].into()
         }),
     ] {
         assert_eq!(untested.verdict.exit_code, 3);
@@ -306,7 +304,7 @@ fn power_failure_coverage_needs_write_data_file_and_later_read() {
 #[test]
 fn file_outside_data_directory_is_reported_without_failing_run() {
     let verdict = run(HEALTHY, |run| {
-        run.measured.files_outside_data = ["server.log".into()].into()
+        run.seen.files_outside_data = ["server.log".into()].into()
     })
     .verdict;
     assert!(
@@ -351,7 +349,7 @@ fn concurrency_coverage_requires_overlapping_transactions() {
     BuiltInProperty::Concurrency
         .assert_expected_outcomes(each("concurrency", [concurrent, HEALTHY].map(default_report)));
 
-    let pooled = [5, 0].map(|count| run(concurrent, |run| run.measured.overlapping_transactions = Some(count)));
+    let pooled = [5, 0].map(|count| run(concurrent, |run| run.seen.overlapping_transactions = Some(count)));
     assert_eq!(pooled.map(|report| report.verdict.exit_code), [0, 3]);
 }
 
@@ -415,7 +413,7 @@ fn unevaluated_invariant_does_not_pass() {
 fn empty_history_is_vacuous_for_every_specification() {
     for specification in tribunal_checker::specifications() {
         let judgement = tribunal_checker::check(specification.name, &[], &Default::default());
-        let property = crate::verdict::consistent(specification.consistency, judgement, &mut Vec::new());
-        assert_eq!(property.verdict, Outcome::Vacuous, "{property:?}");
+        let property = crate::verdict::consistency_property(specification.consistency, judgement, &mut Vec::new());
+        assert_eq!(property.verdict(), Outcome::Vacuous, "{property:?}");
     }
 }

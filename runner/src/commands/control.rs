@@ -114,19 +114,12 @@ impl ControlSocket {
         Ok(Self { listener })
     }
 
-    /// Executes commands, one at a time, until one is `stop` or the future is dropped.
+    /// Executes commands, one at a time, until one is `stop` or the future is dropped. Keeps `active` up to date, and
+    /// passes the result of each change to `on_change`.
     ///
     /// # Errors
     /// A connection cannot be accepted.
-    pub async fn serve(self, target: ClusterTarget) -> io::Result<()> {
-        self.serve_with(target, &ActiveFaults::default(), |_| {}).await
-    }
-
-    /// Like [`ControlSocket::serve`], but keeps `active` up to date, and passes the result of each change to `on_change`.
-    ///
-    /// # Errors
-    /// A connection cannot be accepted.
-    pub async fn serve_with(
+    pub async fn serve(
         self,
         mut target: ClusterTarget,
         active: &ActiveFaults,

@@ -11,7 +11,7 @@ use tribunal_history::phantom::Phantom;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Outcome, Report, file, jsonl};
 use tribunal_reports::SERVER_PROPERTY;
-use tribunal_reports::isolation::{IsolationTable, LevelResult, Sighting, TableWithPhantoms};
+use tribunal_reports::isolation::{IsolationTable, LevelResult, Sighting};
 
 use crate::backend::Test;
 use crate::config::settings::draw_seed;
@@ -84,28 +84,13 @@ impl RunConfig {
 }
 
 impl Test {
-    /// Returns the column of this test's finished run. It checks the history again as serializable, which also finds
-    /// the anomalies that the level allows.
-    ///
-    /// # Errors
-    /// Returns an error if the history cannot be read or checked.
-    pub fn isolation_result(&self, report: &Report, dir: &Path) -> anyhow::Result<LevelResult> {
-        let mut table = TableWithPhantoms::default();
-        self.add_isolation_result(&mut table, report, dir)?;
-        table.table.levels.pop().context("the table has no column")
-    }
-
-    /// Adds the column of [`Test::isolation_result`] to a table, with its phantoms.
+    /// Adds the column of this test's finished run to a table. It checks the history again as serializable, which also
+    /// finds the anomalies that the level allows.
     ///
     /// # Errors
     /// Returns an error if the history cannot be read or checked.
     #[doc(hidden)]
-    pub fn add_isolation_result(
-        &self,
-        table: &mut TableWithPhantoms,
-        report: &Report,
-        dir: &Path,
-    ) -> anyhow::Result<()> {
+    pub fn add_isolation_result(&self, table: &mut IsolationTable, report: &Report, dir: &Path) -> anyhow::Result<()> {
         let checks = &self.spec.checks;
         let options = Options {
             consistency: Some(Consistency::Serializable),
@@ -152,11 +137,11 @@ impl Test {
             .properties
             .iter()
             .any(|one| BuiltInProperty::Ranges.matches(one) && one.verdict == Outcome::Pass);
-        match has_ranges && table.phantoms.len() == table.table.levels.len() {
+        match has_ranges && table.phantoms.len() == table.levels.len() {
             true => table.phantoms.push(phantoms),
             false => table.phantoms.clear(),
         }
-        table.table.levels.push(LevelResult {
+        table.levels.push(LevelResult {
             level: self
                 .spec
                 .config
@@ -183,16 +168,8 @@ impl Test {
     ///
     /// # Errors
     /// Returns an error if it cannot be written.
-    pub fn write_isolation_page(&self, table: &IsolationTable) -> Result<PathBuf, RunError> {
-        self.write_page_with_phantoms(&table.clone().into())
-    }
-
-    /// Like [`Test::write_isolation_page`], with the rows for phantoms.
-    ///
-    /// # Errors
-    /// Returns an error if it cannot be written.
     #[doc(hidden)]
-    pub fn write_page_with_phantoms(&self, table: &TableWithPhantoms) -> Result<PathBuf, RunError> {
+    pub fn write_isolation_page(&self, table: &IsolationTable) -> Result<PathBuf, RunError> {
         let dir = RunDir::create(
             &self.spec.config.runs_dir,
             "isolation",

@@ -96,11 +96,6 @@ fn measure_failure_rate(
     })
 }
 
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::FailureRate as Point;
-
 #[cfg(test)]
 mod tests {
     use super::*;

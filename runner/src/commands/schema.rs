@@ -42,12 +42,6 @@ pub fn campaign() -> Value {
         let (meaning, default) = describe_flag(arg);
         let default = default.map_or_else(String::new, |default| format!(" Default: {default}."));
         properties_mut(runs).insert(name.to_owned(), flag_schema(arg, meaning + &default));
-        for alias in arg.get_all_aliases().unwrap_or_default() {
-            properties_mut(runs).insert(
-                alias.to_owned(),
-                flag_schema(arg, format!("Another name for `{name}`.")),
-            );
-        }
     }
 
     // Only the command line knows the flags of the other commands.

@@ -4,9 +4,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use tribunal_checker::{
-    CheckError, Consistency, ConsistencyModel, HistoryVerdict, Options, Specification, convergence, explain,
-};
+use tribunal_checker::{CheckError, Consistency, HistoryVerdict, Options, Specification, convergence, explain};
 use tribunal_history::Property;
 use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Blocked, Ending, Event, Finding, Operation, Outcome, PropertyClass, Value};
@@ -91,7 +89,7 @@ pub struct CheckResult {
     /// How many injected errors the check would have detected.
     pub(crate) sensitivity: Option<Assessed>,
     /// The consistency model that was checked.
-    pub(crate) model: Option<ConsistencyModel>,
+    pub(crate) model: Option<Consistency>,
     /// The words after "1,234 operations" in the headline of a pass.
     pub(crate) summary: String,
 }
@@ -186,7 +184,7 @@ impl CheckResult {
     /// Converts the checker's result. `model` names the property if the history could not be checked.
     pub(crate) fn from_checker_result(model: Consistency, judgement: Result<HistoryVerdict, CheckError>) -> Self {
         let keys = counted(judgement.as_ref().map_or(0, |judgement| judgement.partitions), "key");
-        let checked = judgement.as_ref().map_or(model.into(), HistoryVerdict::model);
+        let checked = judgement.as_ref().map_or(model, |judgement| judgement.consistency);
         let summary = match &judgement {
             Ok(judgement) if convergence::is_eventual(&judgement.specification) => {
                 format!("eventually consistent on {keys}")
@@ -198,7 +196,11 @@ impl CheckResult {
             property: consistency_property(model, judgement, &mut findings),
             findings,
             sensitivity: None,
-            model: Some(checked.basic().map_or(checked, |_| model.into())),
+            model: Some(if checked == Consistency::CounterBounds {
+                checked
+            } else {
+                model
+            }),
             summary,
         }
     }
@@ -264,7 +266,7 @@ impl Check for Specification {
 /// The check of a specification under a model that the options of the run do not name.
 pub(crate) struct SpecificationUnderModel {
     pub specification: String,
-    pub model: ConsistencyModel,
+    pub model: Consistency,
 }
 
 impl Check for SpecificationUnderModel {
@@ -273,8 +275,9 @@ impl Check for SpecificationUnderModel {
     }
 
     fn check(&self, history: &History<'_>) -> CheckResult {
-        let judgement = tribunal_checker::check_under(&self.specification, self.model, history.events, history.options);
-        CheckResult::from_checker_result(self.model.nearest(), judgement)
+        let judgement =
+            tribunal_checker::check(&self.specification, history.events, &history.options.under(self.model));
+        CheckResult::from_checker_result(self.model, judgement)
     }
 
     fn specification(&self) -> Option<&str> {

@@ -1,7 +1,7 @@
 //! What the runner knows about the bugs that `--defect` plants in the bundled store.
 
 #[cfg(feature = "bundled")]
-use tribunal_store::defect::{Defect, Defects, TimingDefect, UnknownDefect};
+use tribunal_store::defect::{Defect, Defects, UnknownDefect};
 
 /// Returns the workload that shows the first of these bugs that needs a particular one.
 #[cfg(feature = "bundled")]
@@ -21,7 +21,7 @@ pub(crate) fn require_reachable(names: &[String], workload: &str, is_simulated: 
             );
         }
         anyhow::ensure!(
-            is_simulated || defect != Defect::OtherPastKept,
+            is_simulated || defect != Defect::DivergedStateKept,
             "{defect} needs older copies of data directories; use `{program} simulate --defect {defect} --old-copies`"
         );
     }
@@ -31,45 +31,30 @@ pub(crate) fn require_reachable(names: &[String], workload: &str, is_simulated: 
 /// Returns true if one of these bugs shows only under partial partitions.
 #[cfg(feature = "bundled")]
 pub(crate) fn needs_partial_partitions(names: &[String]) -> bool {
-    partition_defect(names).is_some()
+    names.iter().any(|name| name == Defect::OldLeaderBlocksMajority.name())
 }
 
-/// Returns the one timing defect that an ordinary simulation can plant, if it is among these.
+/// Parses the names of bugs.
 #[cfg(feature = "bundled")]
-pub(crate) fn partition_defect(names: &[String]) -> Option<TimingDefect> {
-    let defect = TimingDefect::OldLeaderBlocksMajority;
-    names.iter().any(|name| name == defect.name()).then_some(defect)
-}
-
-/// Parses the names of a simulation's bugs, apart from that of [`partition_defect`].
-#[cfg(feature = "bundled")]
-pub(crate) fn parse_simulated(names: &[String]) -> Result<Defects, UnknownDefect> {
-    let others = names
-        .iter()
-        .filter(|name| *name != TimingDefect::OldLeaderBlocksMajority.name());
-    others.map(|name| name.parse()).collect()
+pub(crate) fn parse(names: &[String]) -> Result<Defects, UnknownDefect> {
+    names.iter().map(|name| name.parse()).collect()
 }
 
 /// Returns an error if the store has no bug of one of these names.
 #[cfg(feature = "bundled")]
 pub(crate) fn check_names(names: &[String]) -> anyhow::Result<()> {
-    let mut others = names.iter().filter(|name| TimingDefect::named(name).is_none());
-    Ok(others.try_for_each(|name| name.parse::<Defect>().map(drop))?)
+    Ok(parse(names).map(drop)?)
 }
 
 /// Returns the commands that find a planted bug.
 #[cfg(feature = "bundled")]
 pub(crate) fn detection_commands(name: &str) -> Option<String> {
     let program = crate::support::program::program();
-    if TimingDefect::named(name) == Some(TimingDefect::OldLeaderBlocksMajority) {
-        return Some(format!("`{program} run --defect {name} --nodes 5`"));
-    } else if TimingDefect::named(name).is_some() {
-        return Some(format!("`{program} run --defect {name} --bandwidth 64KiB`"));
-    }
-
     let defect = name.parse::<Defect>().ok()?;
     let copies = match defect {
-        Defect::OtherPastKept => " --old-copies",
+        Defect::OldLeaderBlocksMajority => return Some(format!("`{program} run --defect {defect} --nodes 5`")),
+        Defect::FixedAppendDeadline => return Some(format!("`{program} run --defect {defect} --bandwidth 64KiB`")),
+        Defect::DivergedStateKept => " --old-copies",
         _ => "",
     };
     let simulated = format!("`{program} simulate --defect {defect}{copies} --seeds 1..1000 --fail-fast`");

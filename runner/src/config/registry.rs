@@ -31,9 +31,6 @@ impl Default for Registry {
         for workload in tribunal_workload::Workload::ALL {
             registry.add_workload(workload);
         }
-        registry.add_workload(tribunal_workload::RwRegister::default());
-        registry.add_workload(tribunal_workload::Log);
-        registry.add_workload(tribunal_workload::Listing);
         for specification in tribunal_checker::specifications() {
             registry.add_check(*specification);
         }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribunal_checker::{Consistency, ConsistencyModel, Options, convergence};
+use tribunal_checker::{Consistency, Options, convergence};
 use tribunal_history::{CheckSettings, FaultKind, Schedule};
 use tribunal_nemesis::Exclusion;
 use tribunal_nemesis::sequence::DrawnSequence;
@@ -141,8 +141,6 @@ pub(crate) struct CheckSpec {
     /// The system file's checks of logs and assertions.
     pub extensions: Extensions,
     pub options: Options,
-    /// The requested model if it is not basic. `options` then has the nearest basic one.
-    pub extended_model: Option<ConsistencyModel>,
     /// Time after the heal within which every node must serve again.
     pub liveness_bound: Duration,
     /// True if the run ends when a node crashes.
@@ -402,9 +400,8 @@ impl NemesisSpec {
 
 impl CheckSpec {
     /// Returns the model of the workload's own check; `None` for the default of its specification.
-    pub fn model(&self) -> Option<ConsistencyModel> {
-        self.extended_model
-            .or(self.options.consistency.map(ConsistencyModel::from))
+    pub fn model(&self) -> Option<Consistency> {
+        self.options.consistency
     }
 
     /// Returns the settings with which `tribunal check` repeats the check of the history.
@@ -417,7 +414,7 @@ impl CheckSpec {
         let models = self
             .model()
             .into_iter()
-            .chain(further.filter_map(|check| ConsistencyModel::named(check.name())));
+            .chain(further.filter_map(|check| Consistency::named(check.name())));
 
         let mut settings = CheckSettings::default();
         settings.specification = self.specification().map(str::to_owned);

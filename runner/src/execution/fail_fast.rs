@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use tribunal_checker::{ConsistencyModel, Options, initial};
+use tribunal_checker::{Consistency, Options, initial};
 use tribunal_history::{Event, Outcome, Phase, jsonl};
 
 use crate::config::{Check, History};
@@ -50,7 +50,7 @@ impl PeriodicCheck {
     pub(crate) fn poll(
         &mut self,
         elapsed: Duration,
-        model: Option<ConsistencyModel>,
+        model: Option<Consistency>,
         checks: Vec<Arc<dyn Check>>,
     ) -> Option<String> {
         let interval = INTERVAL_MIN.max(elapsed / INTERVAL_DIVISOR);
@@ -63,7 +63,7 @@ impl PeriodicCheck {
             let specification = self.specification.clone();
             let options = Options {
                 time: Some(interval),
-                consistency: model.map(ConsistencyModel::nearest),
+                consistency: model,
                 ..self.options.clone()
             };
             // The check at the end reports a history that cannot be read.
@@ -78,7 +78,7 @@ impl PeriodicCheck {
 
 fn find_violation(
     specification: &str,
-    model: Option<ConsistencyModel>,
+    model: Option<Consistency>,
     checks: &[Arc<dyn Check>],
     events: &[Event],
     options: &Options,

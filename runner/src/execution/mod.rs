@@ -16,7 +16,7 @@ pub(crate) mod triggers;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tribunal_checker::ConsistencyModel;
+use tribunal_checker::Consistency;
 use tribunal_history::Schedule;
 use tribunal_world_process::ToolEnv;
 use tribunal_world_process::logs::LogFeed;
@@ -58,9 +58,9 @@ impl ActiveRun<'_> {
     }
 
     /// Returns the model to check, as far as it is known; `None` for the strongest one.
-    pub fn consistency(&self) -> Option<ConsistencyModel> {
+    pub fn consistency(&self) -> Option<Consistency> {
         let own = self.spec.checks.model();
-        own.or_else(|| ConsistencyModel::named(self.built_in?.client.setup()?.consistency?))
+        own.or_else(|| Consistency::named(self.built_in?.client.setup()?.consistency?))
     }
 
     /// Returns the run with the model and the functions that its server has, once the built-in client is set up.

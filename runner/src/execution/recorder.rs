@@ -511,11 +511,6 @@ impl ClusterRecorder for Recorder {
     }
 }
 
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::ClosedRecording as Closed;
-
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};

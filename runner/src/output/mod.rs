@@ -46,25 +46,15 @@ impl RunError {
 
 /// Writes every file of the report into `dir`. The report lists the files that are there, its own among them.
 /// `traces` has the steps that led to each finding, as far as they are known.
-#[doc(hidden)]
-pub fn write_report(
-    report: &mut Report,
-    dir: &RunDir,
-    events: &[Event],
-    traces: &[Option<Sequence>],
-) -> Result<(), RunError> {
-    write_annotated_report(report, dir, (events, report::annotate), traces)
-}
-
-fn write_annotated_report(
+fn write_report(
     report: &mut Report,
     dir: &RunDir,
     (events, annotate): (&[Event], tribunal_reports::Annotate),
     traces: &[Option<Sequence>],
 ) -> Result<(), RunError> {
     report.files = dir.files();
-    let own = tribunal_reports::write_annotated(dir.path(), report, events, traces, annotate)
-        .map_err(RunError::write(dir.path()))?;
+    let own =
+        tribunal_reports::write(dir.path(), report, events, traces, annotate).map_err(RunError::write(dir.path()))?;
     report.files.extend(own);
     Ok(())
 }

@@ -52,53 +52,7 @@ pub struct Source<'a> {
     pub stamp: &'a str,
 }
 
-/// Writes the report of `judged` into a new directory `check/<UTC>-<file>`, and returns both. The first verdict is that
-/// of the specification; the others are about other properties of the same history. `events` is the whole history, or,
-/// if that is too long to hold, the events that are not part of operations.
-pub fn write(
-    runs_dir: &Path,
-    source: &Source<'_>,
-    (events, counts): (&[Event], HistoryCounts),
-    judged: impl Into<Vec<HistoryVerdict>>,
-    policy: &ExitPolicy,
-) -> anyhow::Result<(Report, PathBuf)> {
-    write_sampled(runs_dir, source, (events, counts), events, judged, policy)
-}
-
-/// Like [`write()`], but measures the sensitivity of the check on `sample`, which is the history or a prefix of it.
-pub fn write_sampled(
-    runs_dir: &Path,
-    source: &Source<'_>,
-    (events, counts): (&[Event], HistoryCounts),
-    sample: &[Event],
-    judged: impl Into<Vec<HistoryVerdict>>,
-    policy: &ExitPolicy,
-) -> anyhow::Result<(Report, PathBuf)> {
-    let extras = ReportExtras {
-        sample: Some(sample),
-        ..ReportExtras::default()
-    };
-    write_with(runs_dir, source, (events, counts), judged.into(), extras, policy)
-}
-
-/// Like [`write()`], for a history that was checked against the model that `source` names as its specification.
-pub fn write_for_model(
-    runs_dir: &Path,
-    source: &Source<'_>,
-    events: &[Event],
-    result: ModelResult,
-    policy: &ExitPolicy,
-) -> anyhow::Result<(Report, PathBuf)> {
-    let history = (events, HistoryCounts::of(events));
-    let results = vec![result.judgement.clone()];
-    let extras = ReportExtras {
-        model: Some(result),
-        ..ReportExtras::default()
-    };
-    write_with(runs_dir, source, history, results, extras, policy)
-}
-
-/// The optional inputs of [`write_with`].
+/// The optional inputs of [`write`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ReportExtras<'a> {
@@ -151,8 +105,10 @@ impl<'a> ReportExtras<'a> {
     }
 }
 
-/// Like [`write()`], with optional inputs.
-pub fn write_with(
+/// Writes the report of `judged` into a new directory `check/<UTC>-<file>`, and returns both. The first verdict is that
+/// of the specification; the others are about other properties of the same history. `events` is the whole history, or,
+/// if that is too long to hold, the events that are not part of operations.
+pub fn write(
     runs_dir: &Path,
     source: &Source<'_>,
     (events, counts): (&[Event], HistoryCounts),
@@ -165,10 +121,10 @@ pub fn write_with(
     let seed = source.manifest.map(|manifest| manifest.seed);
     let dir = RunDir::create(runs_dir, "check", source.stamp, seed.unwrap_or(0))?;
     let partitions = judgement.partitions;
-    let model = judgement.model();
+    let model = judgement.consistency;
     let is_requested = !tribunal_checker::specifications()
         .iter()
-        .any(|known| known.name == source.specification && Some(known.consistency) == model.basic());
+        .any(|known| known.name == source.specification && known.consistency == model);
     let unseen = unseen(Some(&judgement));
     let gap = judgement
         .gap()
@@ -275,14 +231,14 @@ pub(crate) fn evaluate(
     extras: &ReportExtras<'_>,
 ) -> (Evaluation, Option<Report>) {
     let sample = extras.sample.unwrap_or(events);
-    let model = judgement.model();
+    let model = judgement.consistency;
     let seen = source
         .sensitivity
         .and_then(|time| sensitivity::assess(&judgement, sample, Some(time)));
     let ok: u64 = counts.functions.iter().map(|count| count.ok).sum();
     let result = CheckResult {
         sensitivity: seen,
-        ..CheckResult::from_checker_result(model.nearest(), Ok(judgement))
+        ..CheckResult::from_checker_result(model, Ok(judgement))
     };
 
     // A run must exercise its property. Any other history may just be short, unless it leaves lost writes open or

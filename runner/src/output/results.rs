@@ -12,7 +12,7 @@ use tribunal_reports::{Annotate, NodeLanes};
 
 use super::exceptions::SurvivedException;
 use super::run_dir::RunDir;
-use super::{RunError, write_annotated_report};
+use super::{RunError, write_report};
 use crate::verdict::outcome::decide;
 use crate::verdict::{Assessed, Cause, StoredAssessment, TestFailure};
 use tribunal_history::file::replace;
@@ -148,6 +148,6 @@ impl RenderedTest {
                 std::fs::create_dir_all(&directory).and_then(|()| replace(&path, lanes.to_json_line().as_bytes()));
             written.map_err(RunError::write(path))?;
         }
-        write_annotated_report(&mut self.report, dir, timeline, traces)
+        write_report(&mut self.report, dir, timeline, traces)
     }
 }

@@ -1,4 +1,4 @@
-//! A property with its assessment. The output layer renders it as the released [`Property`].
+//! A property with its assessment. The output layer renders it as a [`Property`].
 
 use serde::{Deserialize, Serialize};
 use tribunal_history::{Outcome, Property, PropertyClass};
@@ -206,7 +206,7 @@ impl Assessed {
     }
 }
 
-/// Takes over a row from a released interface, which has no number of witnesses.
+/// Takes over a row of a report, which has no number of witnesses.
 impl From<&Property> for Assessed {
     fn from(row: &Property) -> Self {
         Assessment::from_external_verdict(row.verdict, 1, row.detail.clone())

@@ -1,6 +1,6 @@
 //! Turns the checker's results into properties.
 
-use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict, leases, locks, watches};
+use tribunal_checker::{CheckError, Consistency, HistoryVerdict, leases, locks, watches};
 use tribunal_history::{Finding, Outcome};
 use tribunal_reports::{grouped, plural};
 
@@ -36,7 +36,6 @@ pub(crate) fn consistency_property(
     let judgement = match judgement {
         Ok(judgement) => judgement,
         Err(error) => {
-            let model = ConsistencyModel::from(model);
             let error = Assessment::error(format!("the history could not be checked: {error}"));
             return BuiltInProperty::Consistency.property_with_name(model.name(), model.title(), error);
         }
@@ -45,7 +44,7 @@ pub(crate) fn consistency_property(
     let mut specifications = tribunal_checker::specifications().iter();
     let known = specifications.find(|known| known.name == judgement.specification);
     let service = SERVICES.into_iter().find(|(name, _)| judgement.specification == *name);
-    let model = judgement.model();
+    let model = judgement.consistency;
     let (id, title) = known
         .and_then(|known| known.property())
         .or(service)

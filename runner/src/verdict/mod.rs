@@ -26,7 +26,6 @@ pub(crate) use self::judgement::{consistency_property, enough_operations_propert
 pub use self::judgement::{strongest, unseen};
 pub(crate) use self::note::Note;
 pub(crate) use self::order::sort_causes_first;
-pub use crate::compat::verdict::*;
 
 /// Returns the rank of an outcome in a report: the worst comes first.
 pub fn severity(outcome: Outcome) -> u8 {

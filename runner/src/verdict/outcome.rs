@@ -26,7 +26,6 @@ pub use super::sum::PropertySum;
 #[cfg(feature = "bundled")]
 pub(crate) use super::sum::lacks_function;
 use super::{Assessment, BuiltInProperty};
-pub use crate::compat::outcome::outcome;
 
 /// Returns the exit code of an outcome, before `--fail-on` and `--expect-fail` apply.
 pub fn exit_code(outcome: RunOutcome) -> u8 {
@@ -208,7 +207,7 @@ mod tests {
     use super::*;
 
     fn property(class: PropertyClass, verdict: Outcome) -> Assessed {
-        Assessed::from(crate::verdict::property("x", "x", class, verdict, String::new()))
+        Assessment::from_external_verdict(verdict, 1, String::new()).into_property("x", "x", class)
     }
 
     #[test]

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use tribunal_checker::sensitivity::{Sensitivity, sensitivity};
-use tribunal_checker::{ConsistencyModel, HistoryVerdict, Options};
+use tribunal_checker::{Consistency, HistoryVerdict, Options};
 use tribunal_history::text::listed;
 use tribunal_history::{Event, Outcome};
 
 use super::Assessed;
-pub use crate::compat::outcome::sensitivity_property as property;
 use crate::support::{counted, grouped};
 use crate::verdict::{caveat_property, measurement_property};
 
@@ -42,7 +41,7 @@ pub(crate) fn measure_with_injector(
         false => EACH.min(OPERATIONS_MAX / judgement.operations.div_ceil(judgement.partitions.max(1)).max(1)),
     };
     // Errors are injected into a linearization, and none is known for a counter that was checked by its bounds.
-    if judgement.outcome != Outcome::Pass || each == 0 || judgement.model() == ConsistencyModel::CounterBounds {
+    if judgement.outcome != Outcome::Pass || each == 0 || judgement.consistency == Consistency::CounterBounds {
         return None;
     }
     let options = Options {

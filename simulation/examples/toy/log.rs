@@ -107,7 +107,7 @@ impl Log {
 }
 
 fn frame(record: &Record, bytes: &mut Vec<u8>) {
-    let body = postcard::to_allocvec(record).expect("a record that can be encoded");
+    let body = postcard::to_vec(record).expect("a record that can be encoded");
     let length = u32::try_from(body.len()).expect("a record of less than 4 GiB");
     bytes.extend_from_slice(&length.to_le_bytes());
     bytes.extend_from_slice(&crc32c::crc32c(&body).to_le_bytes());

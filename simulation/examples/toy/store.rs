@@ -13,7 +13,9 @@ use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::errors::{ClientWriteError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult, VoteRequest, VoteResponse,
+};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf};
 use openraft::{Config, EntryPayload, OptionalSend, ReadPolicy, SnapshotPolicy, async_runtime::WatchReceiver as _};
@@ -94,9 +96,7 @@ pub async fn run(env: SimEnv, id: u64, members: Vec<u64>, acks_before_sync: bool
 
 /// Encodes a message.
 pub fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_allocvec(value)
-        .expect("a value that can be encoded")
-        .into()
+    postcard::to_vec(value).expect("a value that can be encoded").into()
 }
 
 /// Decodes a message; an invalid one is refused.
@@ -107,9 +107,11 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CallError> {
 async fn answer(raft: Raft, machine: Machine, method: &str, body: Bytes) -> Result<Bytes, CallError> {
     let unknown = |error: &dyn fmt::Display| CallError::TimedOut(error.to_string());
     match method {
-        "append" => Ok(encode(
-            &raft.append_entries(decode(&body)?).await.map_err(|e| unknown(&e))?,
-        )),
+        "append" => {
+            let result = raft.append_entries(decode(&body)?).await.map_err(|e| unknown(&e))?;
+            let result: StreamAppendResult<Types> = result.map_err(Into::into);
+            Ok(encode(&result))
+        }
         "vote" => Ok(encode(&raft.vote(decode(&body)?).await.map_err(|e| unknown(&e))?)),
         "pre-vote" => Ok(encode(&raft.pre_vote(decode(&body)?).await.map_err(|e| unknown(&e))?)),
         "put" => {
@@ -170,8 +172,9 @@ impl RaftNetworkV2<Types> for Link {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        self.call("append", &request, &option).await
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let result: StreamAppendResult<Types> = self.call("append", &request, &option).await?;
+        Ok(result.map_err(Into::into))
     }
 
     async fn vote(

@@ -169,6 +169,14 @@ impl Instant for SimInstant {
             kernel.with_clock(owner.host, |host_clock, now| host_clock.monotonic(now))
         }))
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_add(duration.as_nanos().try_into().ok()?).map(Self)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_sub(duration.as_nanos().try_into().ok()?).map(Self)
+    }
 }
 
 impl Add<Duration> for SimInstant {

@@ -83,15 +83,6 @@ impl FinishArgs {
         reuse: Reuse,
         baseline: Option<&CampaignSummary>,
     ) -> Result<(Results, Earlier), FatalError> {
-        // The baseline may be in `--out`, whose results are about to be moved.
-        let file = baseline
-            .and(self.results.baseline())
-            .map(|dir| dir.join(pages::SUMMARY_FILE));
-        let rates = file
-            .map(|file| pages::RecordedRates::load(&file))
-            .transpose()
-            .map_err(usage_error)?;
-
         let reuse = if self.results.resume { Reuse::Everything } else { reuse };
         let path = match &self.results.out {
             Some(out) => out.clone(),
@@ -126,7 +117,6 @@ impl FinishArgs {
         }
 
         results.allow_untested(&self.coverage);
-        results.set_baseline_rates(rates.unwrap_or_default());
         if let Some(baseline) = baseline.filter(|_| self.results.only_new) {
             results.tolerate(baseline.clone());
         }
@@ -170,7 +160,7 @@ impl FinishArgs {
             today: &today(),
             policy: &self.results.verdict.exit_policy(false),
         };
-        let (summary, notes) = results.summarize_with_notes(&comparison, is_interrupted)?;
+        let (summary, notes) = results.summarize(&comparison, is_interrupted)?;
         for warning in results.warnings(&summary) {
             say!("warning: {warning}");
         }
@@ -185,14 +175,14 @@ impl FinishArgs {
             .verdict
             .open_if_requested(&results.path().join("index.html"));
         if self.results.json {
-            answer!("{}", json(&notes.rates().with_summary(&summary).to_string()));
+            answer!("{}", json(&summary.to_json_line()));
         } else {
             let notes = if output::verbose_count() > 0 {
                 notes
             } else {
                 notes.into_brief()
             };
-            terminal::print_closing_lines(&pages::last_lines_with_notes(
+            terminal::print_closing_lines(&pages::last_lines(
                 &summary,
                 &results.path().display().to_string(),
                 &notes,

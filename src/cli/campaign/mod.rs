@@ -15,9 +15,9 @@ use tribunal_history::report::RunOutcome;
 use tribunal_reports::{plural, shell_word, visible};
 use tribunal_runner::campaigns::cases::{fixed_seed, split_command};
 use tribunal_runner::campaigns::{Campaign, Earlier, Reuse, folder};
+use tribunal_runner::counted;
 use tribunal_runner::program::program;
 use tribunal_runner::settings::secrets::redacted_command_line;
-use tribunal_runner::verdict::counted;
 
 use super::console::progress::BatchProgressDisplay;
 use super::exit::{CommandResult, usage_error};
@@ -75,8 +75,7 @@ fn reuse_policy(shard: Option<Shard>) -> Reuse {
 /// Runs `tribunal campaign`.
 pub fn run(args: CampaignArgs) -> CommandResult {
     let shard = args.shard.unwrap_or(Shard::WHOLE);
-    let mut campaign =
-        Campaign::load_with_system(&args.file, args.block, shard, args.system.as_deref()).map_err(usage_error)?;
+    let mut campaign = Campaign::load(&args.file, args.block, shard, args.system.as_deref()).map_err(usage_error)?;
     ignored::warn(campaign.ignored_settings());
     campaign.jobs = args.jobs.map_or(campaign.jobs, usize::from);
     campaign.budget = args.budget.or(campaign.budget);

@@ -9,10 +9,10 @@ use tribunal_history::campaign::Shard;
 use tribunal_reports::visible;
 use tribunal_runner::RunConfig;
 use tribunal_runner::campaigns::Earlier;
+use tribunal_runner::counted;
 use tribunal_runner::program::program;
 use tribunal_runner::search::{Search, SearchEvent};
 use tribunal_runner::settings::secrets::redacted_command_line;
-use tribunal_runner::verdict::counted;
 
 use super::finish::{FinishArgs, ResultArgs};
 use super::{command_with_out_dir, parse_shard, reuse_policy};

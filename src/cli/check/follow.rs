@@ -6,8 +6,8 @@ use tribunal_history::time::moment;
 use tribunal_history::{Declared, FollowedSummary};
 use tribunal_reports::{grouped, plural, shell_word};
 use tribunal_runner::check::{CheckEvent, CheckMonitor as _, CheckRequest, FollowResult, HistoryCheck, HistoryInput};
+use tribunal_runner::counted;
 use tribunal_runner::program::program;
-use tribunal_runner::verdict::counted;
 
 use super::{CheckArgs, FileProgress, TerminalMonitor};
 use crate::cli::console::{output, terminal};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use tribunal_checker::ConsistencyModel;
+use tribunal_checker::Consistency;
 use tribunal_history::report::RunOutcome;
 use tribunal_reports::shell_word;
 use tribunal_runner::check::{CheckRequest, HistoryCheck, HistoryInput, InitialState, mapping};
@@ -52,9 +52,9 @@ pub struct CheckArgs {
     initial: Option<InitialState>,
     /// Consistency model to check; see `tribunal list consistency` [default: that of the run, or the strongest]
     #[arg(long, value_parser = consistency_model, value_name = "MODEL")]
-    consistency: Option<ConsistencyModel>,
+    consistency: Option<Consistency>,
     /// Time limit, including reading; exceeding it is inconclusive [default: 60s without --follow]
-    #[arg(long, alias = "budget", value_parser = positive_duration, value_name = "TIME")]
+    #[arg(long, value_parser = positive_duration, value_name = "TIME")]
     check_time: Option<Duration>,
     /// Memory limit; exceeding it makes the check inconclusive
     #[arg(hide_short_help = true, long, default_value = "4GiB", value_parser = size, value_name = "SIZE")]

@@ -10,7 +10,7 @@ use std::{env, io};
 
 use tribunal_checker::Options;
 use tribunal_runner::check::{CheckEvent, CheckMonitor, unfinished_report};
-use tribunal_runner::verdict::counted;
+use tribunal_runner::counted;
 
 use super::{CheckArgs, FileProgress};
 use crate::cli::console::{output, terminal};

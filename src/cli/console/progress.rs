@@ -12,9 +12,9 @@ use tribunal_reports::printed;
 
 use super::output;
 use crate::cli::check::follow::describe_violation;
+use tribunal_runner::counted;
 use tribunal_runner::recorder::Counts;
 use tribunal_runner::threads::lock;
-use tribunal_runner::verdict::counted;
 use tribunal_runner::{Progress, Stage};
 
 /// Interval between two plain lines: short enough to show in a CI log that the run is alive, long enough to be read.

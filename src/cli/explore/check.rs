@@ -15,7 +15,7 @@ use crate::cli::console::report_args::{ReportArgs, duration_argument};
 use crate::cli::process::{interrupt, limits};
 use crate::cli::values::{positive_duration, size};
 use tribunal_runner::explore::{Exploration, StopReason};
-use tribunal_runner::verdict::grouped;
+use tribunal_runner::grouped;
 
 /// Flags of `tribunal explore check`.
 #[derive(Clone, Debug, Args)]
@@ -30,7 +30,7 @@ pub struct CheckArgs {
     #[arg(long, alias = "threads", value_name = "N")]
     jobs: Option<NonZeroUsize>,
     /// Time limit for each layer; the report then covers the states visited so far
-    #[arg(aliases = ["duration", "budget"], long, value_parser = positive_duration, value_name = "TIME")]
+    #[arg(long, value_parser = positive_duration, value_name = "TIME")]
     time_limit: Option<Duration>,
     /// Memory limit for each layer [default: three quarters of the free memory]
     #[arg(long, value_parser = size, value_name = "SIZE")]
@@ -55,7 +55,7 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
         memory >> 20
     );
     let interrupted = interrupt::install_flag()?;
-    let mut exploration = Exploration::with_defect(args.bounds.defect);
+    let mut exploration = Exploration::new(args.bounds.defect);
     let layers = plan.len();
     for (number, (layer, scope)) in (1..).zip(plan) {
         let name = layer.name();
@@ -77,7 +77,7 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
         })?;
         drop(line);
         status!("  {}", progress_text(&progress));
-        if exploration.is_interrupted() || !exploration.violations_with_scopes().is_empty() {
+        if exploration.is_interrupted() || !exploration.violations().is_empty() {
             break;
         }
     }
@@ -105,12 +105,11 @@ fn plan(layers: &[ModelLayer], bounds: &Bounds) -> anyhow::Result<Vec<(ModelLaye
     for (layer, scope) in &mut plan {
         // With bounds that suit the other layers, these two would run out of memory.
         if matches!(layer, ModelLayer::Failovers | ModelLayer::Messages) {
-            let most = layer.scope().settings;
-            let settings = &mut scope.settings;
-            settings.nodes = settings.nodes.min(most.nodes);
-            settings.founders = settings.nodes;
-            settings.terms = settings.terms.min(most.terms);
-            settings.entries = settings.entries.min(most.entries);
+            let most = layer.scope();
+            scope.nodes = scope.nodes.min(most.nodes);
+            scope.founders = scope.nodes;
+            scope.terms = scope.terms.min(most.terms);
+            scope.entries = scope.entries.min(most.entries);
         }
     }
     Ok(plan)
@@ -153,11 +152,11 @@ mod tests {
     #[test]
     fn defect_is_searched_within_the_bounds_of_the_default_check() {
         let healthy = plan(&[], &NO_FLAGS).expect("within range");
-        for defect in ModelDefect::EVERY.iter().copied().map(Some) {
+        for defect in ModelDefect::ALL.into_iter().map(Some) {
             let (layer, scope) = plan(&[], &Bounds { defect, ..NO_FLAGS })
                 .expect("within range")
                 .remove(0);
-            assert_eq!(scope.defect(), defect);
+            assert_eq!(scope.defect, defect);
             assert!(healthy.contains(&(layer, scope.with_defect(None))), "{defect:?}");
         }
     }
@@ -170,7 +169,7 @@ mod tests {
         };
         for (layers, terms) in [(&[][..], 2), (&[ModelLayer::Messages][..], 3)] {
             let (layer, scope) = plan(layers, &bounds).expect("within range").pop().expect("a layer");
-            assert_eq!((layer, scope.settings.terms), (ModelLayer::Messages, terms));
+            assert_eq!((layer, scope.terms), (ModelLayer::Messages, terms));
         }
     }
 }

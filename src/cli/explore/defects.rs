@@ -3,7 +3,7 @@
 use itertools::Itertools as _;
 use tribunal_exploration::ModelDefect;
 use tribunal_runner::program::program;
-use tribunal_store::defect::{Defect, TimingDefect, UnknownDefect};
+use tribunal_store::defect::{Defect, UnknownDefect};
 
 /// Parses the name of a defect of the model.
 pub(super) fn model_defect(name: &str) -> Result<ModelDefect, String> {
@@ -15,7 +15,7 @@ pub(super) fn model_defect(name: &str) -> Result<ModelDefect, String> {
             "only the bundled store has this defect; use `{} simulate --defect {name}`, \
              or one of the model's defects: {}",
             program(),
-            ModelDefect::EVERY.iter().join(", ")
+            ModelDefect::ALL.iter().join(", ")
         )
     })
 }
@@ -28,23 +28,17 @@ pub(super) fn store_defect(name: &str) -> Result<Defect, String> {
 
 /// Returns true if the bundled store has a defect of this name.
 pub fn is_in_store(name: &str) -> bool {
-    name.parse::<Defect>().is_ok() || TimingDefect::named(name).is_some()
+    name.parse::<Defect>().is_ok()
 }
 
 /// Returns a better message if the name that the store has rejected is one of the model's.
 pub fn explain_model_defect(error: &UnknownDefect) -> Option<String> {
     let is_rejected = |name: &str| name.parse::<Defect>().as_ref() == Err(error);
-    ModelDefect::EVERY
-        .iter()
-        .copied()
-        .find_map(|defect| match defect.old_name() {
-            Some(old) if is_rejected(old) => Some(format!("the defect {old} is now called {defect}")),
-            _ if is_rejected(defect.name()) => Some(format!(
-                "only the protocol model has this defect; use `{} explore check --defect {defect}`",
-                program()
-            )),
-            _ => None,
-        })
+    let defect = ModelDefect::ALL.into_iter().find(|defect| is_rejected(defect.name()))?;
+    Some(format!(
+        "only the protocol model has this defect; use `{} explore check --defect {defect}`",
+        program()
+    ))
 }
 
 #[cfg(test)]
@@ -54,7 +48,7 @@ mod tests {
     /// A new defect of the model takes the store's name for it, or is added to this list.
     #[test]
     fn model_uses_the_defect_names_of_the_store() {
-        let names = ModelDefect::EVERY.iter().copied().map(ModelDefect::name);
+        let names = ModelDefect::ALL.into_iter().map(ModelDefect::name);
         assert_eq!(
             names.filter(|name| !is_in_store(name)).collect_vec(),
             [
@@ -66,15 +60,6 @@ mod tests {
                 "stale-append-truncates",
                 "stale-read-confirmation"
             ]
-        );
-    }
-
-    #[test]
-    fn model_accepts_old_defect_names() {
-        assert_eq!(model_defect("vote-not-persisted"), Ok(ModelDefect::VoteNotSynced));
-        assert_eq!(
-            model_defect("snapshot-over-newer-log"),
-            Ok(ModelDefect::StaleSnapshotInstalled)
         );
     }
 }

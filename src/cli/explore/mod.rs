@@ -8,7 +8,7 @@ mod validate;
 mod walk;
 
 use clap::{Args, Subcommand};
-use tribunal_exploration::{ModelDefect, ModelLayer, Scope, Settings};
+use tribunal_exploration::{ModelDefect, ModelLayer, Scope};
 
 use super::console::report_args::ReportArgs;
 use super::exit::{CommandResult, usage_error_unless_unwritable};
@@ -64,11 +64,9 @@ impl Bounds {
         let layer = layer
             .or(self.defect.map(ModelDefect::layer))
             .unwrap_or(ModelLayer::Core);
-        let mut scope = layer.scope().with_defect(self.defect);
-
-        let usual = scope.settings;
+        let usual = layer.scope().with_defect(self.defect);
         let nodes = self.nodes.unwrap_or(usual.nodes);
-        scope.settings = Settings {
+        let scope = Scope {
             nodes,
             // Nodes that do not vote at first can join later.
             founders: if usual.has_changes {
@@ -81,7 +79,7 @@ impl Bounds {
             pre_vote: !self.no_pre_vote,
             ..usual
         };
-        scope.settings.check()?;
+        scope.check()?;
         Ok(scope)
     }
 
@@ -106,7 +104,7 @@ impl Bounds {
 
 /// Rejects a planted defect if none of the scopes has the part of the protocol in which it acts.
 fn require_visible_defect(scopes: &[&Scope]) -> anyhow::Result<()> {
-    let defect = scopes.first().and_then(|scope| scope.defect());
+    let defect = scopes.first().and_then(|scope| scope.defect);
     match defect.filter(|_| !scopes.iter().any(|scope| scope.reaches_defect())) {
         Some(defect) => anyhow::bail!("{defect} has no effect in this layer; use --layer {}", defect.layer()),
         None => Ok(()),
@@ -132,11 +130,7 @@ pub fn run(args: ExploreArgs) -> CommandResult {
 
 /// Prints the trace of the first violation and the report, and returns the exit code.
 fn report_exploration(exploration: &Exploration, report: &ReportArgs, command: &str) -> anyhow::Result<u8> {
-    if let Some((_, violation)) = exploration
-        .violations_with_scopes()
-        .first()
-        .filter(|_| report.prints_text())
-    {
+    if let Some((_, violation)) = exploration.violations().first().filter(|_| report.prints_text()) {
         answer!("trace that violates {}:", violation.invariant);
         print_steps(violation.trace.iter().map(|taken| taken.sentence.as_str()));
     }
@@ -166,17 +160,13 @@ mod tests {
 
     #[test]
     fn bound_flags_override_settings_and_defect_selects_its_layer() {
-        let settings = bounds(None)
-            .scope(Some(ModelLayer::Members))
-            .expect("within range")
-            .settings;
-        let usual = ModelLayer::Members.scope().settings;
+        let settings = bounds(None).scope(Some(ModelLayer::Members)).expect("within range");
+        let usual = ModelLayer::Members.scope();
         assert_eq!((settings.nodes, settings.founders), (4, usual.founders));
         assert_eq!((settings.terms, settings.entries), (usual.terms, 2));
         let planted = bounds(Some(ModelDefect::ReadWithoutQuorum))
             .scope(None)
-            .expect("within range")
-            .settings;
+            .expect("within range");
         assert!(planted.has_reads && !planted.pre_vote && planted.founders == 4);
         assert_eq!(
             bounds(Some(ModelDefect::AckBeforeSync)).to_arguments(),

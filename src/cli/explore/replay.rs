@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use anyhow::ensure;
 use clap::Args;
-use tribunal_exploration::{Layer, Settings};
+use tribunal_exploration::{ModelLayer, Scope};
 use tribunal_runner::explore::Replay;
-use tribunal_runner::verdict::grouped;
+use tribunal_runner::grouped;
 use tribunal_store::defect::Defect;
 
 use super::defects::store_defect;
@@ -31,10 +31,10 @@ pub struct ReplayArgs {
     #[arg(long, value_parser = store_defect, value_name = "NAME")]
     defect: Option<Defect>,
     /// Number of traces to replay, sampled evenly [default: all]
-    #[arg(long, alias = "ways", value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT")]
     traces: Option<usize>,
     /// Number of threads [default: one per core]
-    #[arg(long, alias = "threads", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     jobs: Option<u16>,
     #[command(flatten)]
     pub(super) report: ReportArgs,
@@ -42,19 +42,19 @@ pub struct ReplayArgs {
 
 /// Runs `tribunal explore replay`.
 pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
-    let settings = Settings {
+    let scope = Scope {
         nodes: args.nodes,
         founders: args.nodes,
         terms: args.terms,
         entries: args.entries,
-        ..Layer::Basic.settings()
+        ..ModelLayer::Basic.scope()
     };
-    let mut replay = Replay::new(settings.clone(), args.defect)?;
+    let mut replay = Replay::new(scope.clone(), args.defect)?;
     let cover = replay.cover();
     let [states, transitions, all] = [cover.states, cover.transitions, cover.ways.len()];
     let count = |number: usize| grouped(number as u64);
     status!(
-        "{settings}: {} states, {} transitions, covered by {} traces",
+        "{scope}: {} states, {} transitions, covered by {} traces",
         count(states),
         count(transitions),
         count(all)

@@ -27,7 +27,7 @@ pub struct ValidateArgs {
     #[command(flatten)]
     settings: SimulationFlags,
     /// Number of concurrent simulations [default: one per core]
-    #[arg(long, alias = "threads", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     jobs: Option<u16>,
     #[command(flatten)]
     pub(super) report: ReportArgs,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use tribunal_exploration::{ModelLayer, Settings};
+use tribunal_exploration::{ModelLayer, Scope};
 
 use super::{Bounds, report_exploration, require_visible_defect};
 use crate::cli::console::report_args::{ReportArgs, duration_argument};
@@ -25,7 +25,7 @@ pub struct WalkArgs {
     #[arg(long, default_value_t = 200, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     steps: u64,
     /// Stop after this time
-    #[arg(aliases = ["duration", "budget"], long, default_value = "30s", value_parser = positive_duration, value_name = "TIME")]
+    #[arg(long, default_value = "30s", value_parser = positive_duration, value_name = "TIME")]
     time_limit: Duration,
     /// Seed for the traces [default: random]
     #[arg(long)]
@@ -39,10 +39,10 @@ pub fn run(args: &WalkArgs) -> anyhow::Result<u8> {
     let mut scope = args.bounds.scope(args.layer)?;
     require_visible_defect(&[&scope])?;
     // Smaller bounds can be explored completely, so random traces use the largest ones by default.
-    scope.settings = Settings {
+    scope = Scope {
         terms: args.bounds.terms.unwrap_or(tribunal_exploration::TERMS_MAX),
         entries: args.bounds.entries.unwrap_or(tribunal_exploration::ENTRIES_MAX as u8),
-        ..scope.settings
+        ..scope
     };
     let seed = args.seed.map_or_else(draw_seed, Ok)?;
     let layer = args.layer.map_or_else(String::new, |layer| format!(" --layer {layer}"));
@@ -54,7 +54,7 @@ pub fn run(args: &WalkArgs) -> anyhow::Result<u8> {
     );
     status!("{} {command}\n{scope}", program());
     let interrupted = interrupt::install_flag()?;
-    let mut exploration = Exploration::with_defect(args.bounds.defect);
+    let mut exploration = Exploration::new(args.bounds.defect);
     let (traces, steps) = exploration.walk(scope, seed, args.steps, args.time_limit, &interrupted)?;
     status!("{traces} traces, {steps} steps");
     report_exploration(&exploration, &args.report, &command)

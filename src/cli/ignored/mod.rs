@@ -11,7 +11,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use itertools::Itertools as _;
 use tribunal_runner::ignored::{IgnoreRule, IgnoredSetting};
-use tribunal_store::defect::TimingDefect;
+use tribunal_store::defect::Defect;
 use tribunal_workload::maelstrom::Kind;
 use tribunal_world_process::System;
 
@@ -153,7 +153,7 @@ const SIMULATE: &[CommandRule] = &[IgnoreRule {
     when: |flags| {
         flags.has_flag("old-copies")
             || flags.has_flag("slow-links")
-            || TimingDefect::named(flags.value("defect")) == Some(TimingDefect::FixedAppendDeadline)
+            || flags.value("defect") == Defect::FixedAppendDeadline.name()
     },
     reason: "--old-copies and --slow-links have their own cluster, workload and faults",
 }];

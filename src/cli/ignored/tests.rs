@@ -96,7 +96,7 @@ const CASES: &str = "
     --consistency=sequential | check h --export=edn --out=- | check h
     --check-steps=1 | check h --follow | check h
     --latency-dist=uniform | maelstrom test --bin=x | maelstrom test --bin=x --latency=5
-    --nemesis-interval=1 | maelstrom test --bin=x | maelstrom test --bin=x --faults=kill
+    --nemesis-interval=1 | maelstrom test --bin=x | maelstrom test --bin=x --nemesis=kill
     --max-txn-length=2 | maelstrom test --bin=x | maelstrom test --bin=x -w txn-list-append
     --key-count=2 | maelstrom test --bin=x -w echo | maelstrom test --bin=x -w kafka
     --topology=line | maelstrom test --bin=x | maelstrom test --bin=x -w broadcast

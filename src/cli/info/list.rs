@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use console::{Term, style};
 use itertools::Itertools as _;
-use tribunal_checker::{ConsistencyModel, convergence};
+use tribunal_checker::{Consistency, convergence};
 use tribunal_exploration::ModelDefect;
 use tribunal_history::FaultKind;
 use tribunal_nemesis::Script;
 use tribunal_runner::Registry;
-use tribunal_store::defect::{Defect, TimingDefect};
+use tribunal_store::defect::Defect;
 
 use crate::cli::console::output;
 use crate::cli::explore::defects::is_in_store;
@@ -51,13 +51,12 @@ enum ListTopic {
     /// Values of `check --spec`
     Specifications,
     /// Values of --consistency
-    #[value(alias = "models")]
     Consistency,
     /// Values of --system, with what each needs
     Systems,
 }
 
-/// The group of the names that earlier releases used. It is left out with `--world`, so scripts see each value once.
+/// The group of the names under which histories store some faults. It is left out with `--world`, so scripts see each value once.
 const OLD_NAMES: &str = "old name";
 
 struct Row {
@@ -153,7 +152,7 @@ pub fn availability_note(kind: FaultKind) -> &'static str {
 fn defect_rows(world: Option<&str>) -> Vec<Row> {
     let defects = Defect::ALL.into_iter();
     let defects = defects.filter(|defect| world.is_none_or(|world| defect.worlds().contains(&world)));
-    let rows = defects.clone().map(|defect| {
+    let rows = defects.map(|defect| {
         let is_in_model = defect.name().parse::<ModelDefect>().is_ok();
         let note = match defect.worlds() {
             ["simulation"] if is_in_model => " (simulation and model only)",
@@ -163,20 +162,10 @@ fn defect_rows(world: Option<&str>) -> Vec<Row> {
         };
         row(defect.name(), &format!("{}{note}", defect.summary())).in_group(defect.workload().unwrap_or("register"))
     });
-    let renamed = defects.filter_map(|defect| Some(renamed_row(defect.old_name()?, defect.name())));
-    let timing = TimingDefect::EVERY
-        .iter()
-        .map(|defect| row(defect.name(), defect.summary()).in_group("register"));
-    let others = model_defect_rows().chain(renamed).filter(|_| world.is_none());
-    rows.chain(timing).chain(others).collect()
-}
-
-/// Returns the names that only the model of `tribunal explore` accepts.
-fn model_defect_rows() -> impl Iterator<Item = Row> {
-    let defects = ModelDefect::EVERY.iter().copied();
-    let own = defects.clone().filter(|defect| !is_in_store(defect.name()));
-    own.map(|defect| row(defect.name(), defect.summary()).in_group("model only"))
-        .chain(defects.filter_map(|defect| Some(renamed_row(defect.old_name()?, defect.name()))))
+    let in_model = ModelDefect::ALL.into_iter();
+    let in_model = in_model.filter(|defect| world.is_none() && !is_in_store(defect.name()));
+    let in_model = in_model.map(|defect| row(defect.name(), defect.summary()).in_group("model only"));
+    rows.chain(in_model).collect()
 }
 
 /// Runs `tribunal list`.
@@ -204,7 +193,8 @@ pub fn run(args: ListArgs) -> u8 {
             .iter()
             .map(|known| row(known.name, known.summary))
             .collect(),
-        ListTopic::Consistency => ConsistencyModel::all()
+        ListTopic::Consistency => Consistency::ALL
+            .into_iter()
             .map(|model| row(model.name(), model.summary()))
             .chain([row(convergence::EVENTUAL, convergence::SUMMARY)])
             .collect(),

@@ -36,7 +36,7 @@ pub struct BenchArgs {
     #[arg(long, value_delimiter = ',', default_value = "1,64,256", value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "COUNTS")]
     outstanding: Vec<u32>,
     /// Length of one measurement
-    #[arg(aliases = ["time", "duration"], long = "time-limit", default_value = "2s", value_parser = positive_duration, value_name = "TIME")]
+    #[arg(long = "time-limit", default_value = "2s", value_parser = positive_duration, value_name = "TIME")]
     time: Duration,
     /// Number of measurements of each kind; the table shows their median
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000), value_name = "COUNT")]

@@ -14,7 +14,7 @@ const RARE: &str = "keys value_bytes read_share delete_share op_timeout liveness
 
 /// Flags of `tribunal crash-test`.
 #[derive(Clone, Debug, Args)]
-#[command(mut_arg("system", |arg| arg.required(true)), mut_arg("time_limit", |arg| arg.alias("budget")))]
+#[command(mut_arg("system", |arg| arg.required(true)))]
 #[command(mut_args(|arg| if RARE.split(' ').any(|name| arg.get_id() == name) { arg.hide_short_help(true) } else { arg }))]
 pub struct CrashTestArgs {
     #[command(flatten)]

@@ -27,9 +27,6 @@ pub struct DoctorArgs {
     /// System file to diagnose, such as toy/store.toml [default: try every fault on this machine]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
-    /// The same as FILE
-    #[arg(long, hide = true, value_name = "FILE", conflicts_with = "file")]
-    system: Option<PathBuf>,
     /// How long to wait for each response of the client [default: 1s, or that of the system file]
     #[arg(long, value_parser = crate::cli::values::positive_duration, value_name = "TIME")]
     op_timeout: Option<Duration>,
@@ -49,7 +46,7 @@ pub fn run(args: &DoctorArgs) -> CommandResult {
             Err(error) => answer!("no     cannot remove the {name} containers of killed runs: {error}"),
         }
     }
-    let Some(path) = args.file.as_ref().or(args.system.as_ref()) else {
+    let Some(path) = args.file.as_ref() else {
         return diagnose_host(&args.runs_dir);
     };
     reject_system_name(path).map_err(usage_error)?;

@@ -80,7 +80,7 @@ pub fn run(args: &QuorumArgs) -> CommandResult {
             status!("{}: {}", result.id, result.detail);
         }
     };
-    let report = quorum.run_with_progress(&interrupted, &on_result, &Notices)?;
+    let report = quorum.run(&interrupted, &on_result, &Notices)?;
     let planted: String = args.defect.iter().map(|name| format!(" --defect {name}")).collect();
     let system = shell_word(&redact_argument(&args.system));
     let mode = match args.recall {

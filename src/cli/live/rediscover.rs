@@ -44,7 +44,7 @@ pub struct RediscoverArgs {
     #[arg(long, value_name = "VERSION")]
     affected: Option<String>,
     /// Use this as the fixed release [default: depends on the bug]
-    #[arg(alias = "mended", long, value_name = "VERSION")]
+    #[arg(long, value_name = "VERSION")]
     fixed: Option<String>,
     /// Seed for the faults and requests
     #[arg(long, default_value_t = 1)]

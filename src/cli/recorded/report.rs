@@ -57,12 +57,13 @@ fn find_or_regenerate_page(dir: &Path, open: bool) -> anyhow::Result<PathBuf> {
         return Ok(page);
     }
     if let Ok(summary) = CampaignSummary::load_within(dir, campaign::SUMMARY_FILE) {
-        campaign::write(dir, &summary).with_context(|| format!("cannot write the page in {}", dir.display()))?;
+        campaign::write(dir, &summary, &campaign::Notes::default())
+            .with_context(|| format!("cannot write the page in {}", dir.display()))?;
         answer!("{}", dir.join("index.html").display());
         return Ok(dir.join("index.html"));
     }
 
-    let written = tribunal_reports::rebuild_annotated(dir, tribunal_runner::report::annotate);
+    let written = tribunal_reports::rebuild(dir, tribunal_runner::report::annotate);
     for name in written.with_context(|| format!("cannot regenerate the report in {}", dir.display()))? {
         answer!("{}", dir.join(name).display());
     }
@@ -73,7 +74,11 @@ fn find_or_regenerate_page(dir: &Path, open: bool) -> anyhow::Result<PathBuf> {
 fn print_closing_lines(dir: &Path, is_campaign: bool) -> anyhow::Result<()> {
     if is_campaign {
         let summary = CampaignSummary::load_within(dir, campaign::SUMMARY_FILE)?;
-        terminal::print_closing_lines(&campaign::last_lines(&summary, &dir.display().to_string()));
+        terminal::print_closing_lines(&campaign::last_lines(
+            &summary,
+            &dir.display().to_string(),
+            &campaign::Notes::default(),
+        ));
     } else {
         results::print_report(&Report::load_within(dir, "report.json")?, dir, false);
     }

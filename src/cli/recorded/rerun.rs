@@ -19,6 +19,7 @@ use tribunal_runner::outcome::exit_code;
 use tribunal_runner::program::{self, program};
 use tribunal_runner::record::PLAN_FILE;
 use tribunal_runner::settings::secrets::redact_argument;
+use tribunal_runner::settings::stored::current_defect_names;
 use tribunal_world_process::System;
 
 use crate::cli::console::{output, results};
@@ -191,7 +192,11 @@ impl RerunCommand {
         let words = shlex::split(command).unwrap_or_default();
         let words =
             arguments_from_subcommand(&words, &RECORDED).with_context(|| format!("unknown command: {command}"))?;
-        recipe(RunKind::Recorded, words.to_vec(), untrusted_flags(words))
+        let mut current = words.to_vec();
+        if let Some(names) = current.iter_mut().skip_while(|word| *word != "--defect").nth(1) {
+            *names = current_defect_names(names);
+        }
+        recipe(RunKind::Recorded, current, untrusted_flags(words))
     }
 
     /// Removes the recorded system if `--system` names another one.

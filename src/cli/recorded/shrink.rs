@@ -16,10 +16,10 @@ use crate::cli::process::interrupt;
 use crate::cli::run::TerminalTestRunner;
 use crate::cli::values::positive_duration;
 use crate::cli::warn_if_debug_build;
+use tribunal_runner::counted;
 use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
 use tribunal_runner::shrink::{RunSize, TrialRun, chosen, failure_modes, processes, shrink};
 use tribunal_runner::simulated::{InMemoryRun, RunOptions, run_in_memory};
-use tribunal_runner::verdict::counted;
 use tribunal_runner::{Quiet, Test, record, run_dir, simulated};
 
 /// Flags of `tribunal shrink`.
@@ -92,7 +92,7 @@ pub fn run(args: ShrinkArgs) -> CommandResult {
 
     let budget = args.budget.unwrap_or(BUDGETS[1]);
     let settings = args.run.settings(&dir).map_err(rejected)?;
-    let shrunk = processes::shrink_until_interrupted(&dir, &settings, budget, &mut TerminalTestRunner);
+    let shrunk = processes::shrink(&dir, &settings, budget, &mut TerminalTestRunner);
     let (shrunk, is_interrupted) = shrunk.map_err(rejected)?;
     if is_interrupted && shrunk.failure.is_none() {
         return Ok(args.finish(&dir, &rerun::repeat_command(&dir, &report), &report.verdict.headline));

@@ -41,7 +41,6 @@ pub(super) fn without_run_flags(mut campaign: Value) -> Value {
         // In a campaign, `name` has a meaning of its own.
         for arg in command.get_arguments().filter(|arg| arg.get_id() != "name") {
             names.extend(arg.get_long().filter(|long| keys.shift_remove(*long).is_some()));
-            keys.retain(|key, _| !arg.get_all_aliases().unwrap_or_default().contains(&key.as_str()));
         }
     }
     let about = runs["description"].as_str().unwrap_or_default();

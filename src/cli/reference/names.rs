@@ -4,7 +4,7 @@ use itertools::Itertools as _;
 use tribunal_nemesis::Script;
 use tribunal_nemesis::catalogue::{catalogue, group_notes};
 use tribunal_runner::{Protocol, Registry};
-use tribunal_workload::{MORE_WORKLOADS, Workload, maelstrom};
+use tribunal_workload::{Workload, maelstrom};
 use tribunal_world_process::system::template::PLACEHOLDERS;
 
 use super::{format_code_list, markdown_table, to_sentence};
@@ -77,8 +77,7 @@ pub(super) fn render_workloads() -> String {
     page += "\n## Functions of your own client\n\nList the functions that your client implements under \
              `functions.WORKLOAD` in its system file. The [client protocol](client-protocol.md) describes their messages.\n";
     let all = Workload::ALL.map(|workload| (workload.name(), workload.functions()));
-    let all = all.into_iter().chain(MORE_WORKLOADS.iter().copied());
-    let rows = all.filter(|(_, all)| !all.is_empty()).map(|(name, all)| {
+    let rows = all.into_iter().filter(|(_, all)| !all.is_empty()).map(|(name, all)| {
         let functions = |optional| all.iter().filter(move |one| one.is_optional == optional);
         let [required, optional] =
             [false, true].map(|optional| format_code_list(functions(optional).map(|one| one.name)));

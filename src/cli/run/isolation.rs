@@ -1,7 +1,7 @@
 //! `tribunal run --isolation all`: runs each isolation level, and prints the table of their anomalies.
 
 use tribunal_history::report::RunOutcome;
-use tribunal_reports::isolation::TableWithPhantoms;
+use tribunal_reports::isolation::IsolationTable;
 use tribunal_runner::batch::{StopRule, in_turn};
 use tribunal_runner::isolation::IsolationTests;
 use tribunal_runner::outcome::ExitPolicy;
@@ -16,7 +16,7 @@ pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open
     for reason in &levels.skipped {
         say!("warning: leaving out a level: {reason}");
     }
-    let mut table = TableWithPhantoms::default();
+    let mut table = IsolationTable::default();
     let totals = in_turn(&levels.tests, StopRule::Never, |&test, _| {
         if interrupt::was_requested() {
             return Ok(RunOutcome::Interrupted);
@@ -32,7 +32,7 @@ pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open
     })?;
 
     let page = levels.tests[0]
-        .write_page_with_phantoms(&table)
+        .write_isolation_page(&table)
         .map_err(anyhow::Error::from)?;
     if json {
         answer!("{}", serde_json::to_string(&table).map_err(anyhow::Error::from)?);

@@ -13,7 +13,7 @@ use tribunal_runner::ignored::IgnoredSetting;
 use tribunal_runner::settings::{CoverageFlags, SimulationFlags};
 use tribunal_runner::sweep::Sweep;
 use tribunal_runner::{Registry, run_dir};
-use tribunal_store::defect::{Defect, TimingDefect};
+use tribunal_store::defect::Defect;
 pub use worker::{WorkerArgs, run as run_worker};
 
 use super::console::progress::BatchProgressDisplay;
@@ -79,16 +79,11 @@ const SLOW_LINKS: &str = "--slow-links";
 
 /// Rejects settings that do not fit together, and returns those that have no effect.
 pub(super) fn validate_flags(flags: &SimulationFlags) -> anyhow::Result<Vec<IgnoredSetting>> {
-    if needs_slow_links(flags) {
+    if flags.defect().as_deref() == Some(Defect::FixedAppendDeadline.name()) {
         return Ok(Vec::new());
     }
     let config = flags.with_seed(0);
     Ok(config.ignored_by(&config.test(&Registry::default())?))
-}
-
-/// Returns true for a defect that only slow links can show. It implies `--slow-links`.
-fn needs_slow_links(flags: &SimulationFlags) -> bool {
-    flags.defect().as_deref().and_then(TimingDefect::named) == Some(TimingDefect::FixedAppendDeadline)
 }
 
 /// Runs `tribunal simulate`.
@@ -100,18 +95,12 @@ fn run_sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     // A wrong flag is reported here, once, and not by every job.
     let ignored_flags = validate_flags(&args.settings)?;
 
-    let slow_links = args.slow_links || needs_slow_links(&args.settings);
+    let defect = args.settings.defect().and_then(|name| name.parse().ok());
+    let slow_links = args.slow_links || defect == Some(Defect::FixedAppendDeadline);
     if slow_links && args.old_copies {
         bail!("this defect shows only on slow links; remove {OLD_COPIES}");
     }
-    if args.old_copies
-        && args
-            .settings
-            .defect()
-            .as_deref()
-            .and_then(TimingDefect::named)
-            .is_some()
-    {
+    if args.old_copies && defect == Some(Defect::OldLeaderBlocksMajority) {
         bail!("this defect shows only under partial partitions; remove {OLD_COPIES}");
     }
 
@@ -119,7 +108,7 @@ fn run_sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     if !args.old_copies && !slow_links {
         ignored::warn(&ignored_flags);
     }
-    if args.settings.defect().as_deref().map(str::parse) == Some(Ok(Defect::OtherPastKept)) && !args.old_copies {
+    if defect == Some(Defect::DivergedStateKept) && !args.old_copies {
         bail!("this defect shows only when data directories are replaced with older copies; add {OLD_COPIES}");
     }
     let (first, last) = match (args.seeds, args.seed, args.budget) {
@@ -149,7 +138,7 @@ fn run_sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     status!("starting at seed {first}, {} at a time", sweep.jobs);
     let began = Instant::now();
     let shown = BatchProgressDisplay::new(total, "seed");
-    let (summary, gap) = sweep.run_and_explain(&interrupted, &|sums, failing| match failing {
+    let (summary, gap) = sweep.run(&interrupted, &|sums, failing| match failing {
         Some(failing) => shown.show_failing_run(&format!("seed {}: {}", failing.seed, failing.headline)),
         None => shown.show_counts(
             began.elapsed(),

@@ -8,7 +8,7 @@ use clap::Args;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Record as _, SeedOutcome};
 use tribunal_runner::settings::{CoverageFlags, SimulationFlags};
-use tribunal_runner::sweep::{Scenario, SeedResult, run_seed_with_properties};
+use tribunal_runner::sweep::{Scenario, SeedResult, run_seed};
 
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
@@ -62,9 +62,9 @@ fn run_requested_seeds(args: &WorkerArgs) -> anyhow::Result<()> {
 
             // A report covers only the ordinary run, so it could say PASS about a seed that has failed.
             let directory = args.write.as_deref().filter(|_| slow.outcome == RunOutcome::Pass);
-            merge_slow_links_outcome(run_seed_with_properties(&run, seed, directory, &interrupted)?, slow)
+            merge_slow_links_outcome(run_seed(&run, seed, directory, &interrupted)?, slow)
         } else {
-            run_seed_with_properties(&run, seed, args.write.as_deref(), &interrupted)?
+            run_seed(&run, seed, args.write.as_deref(), &interrupted)?
         };
 
         let mut out = std::io::stdout().lock();

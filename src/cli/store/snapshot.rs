@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::anyhow;
 use clap::{ArgAction, Args, Subcommand};
-use tribunal_store::real::{RestoreConfig, RestoreError, restore_with_bump};
+use tribunal_store::real::{RestoreConfig, RestoreError, restore};
 
 use super::node::initial_cluster;
 use crate::cli::exit::{CommandResult, usage_error};
@@ -69,6 +69,7 @@ pub fn run(verb: SnapshotCommand) -> CommandResult {
     }
     let cluster = initial_cluster(&args.initial_cluster, &args.name, &args.initial_advertise_peer_urls);
     let config = RestoreConfig {
+        revision_bump: args.bump_revision,
         data_dir: args.data_dir.unwrap_or_else(|| format!("{}.etcd", args.name).into()),
         snapshot: args.snapshot,
         name: args.name,
@@ -78,11 +79,10 @@ pub fn run(verb: SnapshotCommand) -> CommandResult {
         skips_hash_check: args.skip_hash_check,
     };
     tribunal_store::real::Logging::default().install()?;
-    let restored =
-        block_on(restore_with_bump(&config, args.bump_revision)).map_err(|error| match error.downcast_ref() {
-            None | Some(RestoreError::Folder(_) | RestoreError::Write { .. }) => error.into(),
-            Some(_) => usage_error(error),
-        })?;
+    let restored = block_on(restore(&config)).map_err(|error| match error.downcast_ref() {
+        None | Some(RestoreError::Folder(_) | RestoreError::Write { .. }) => error.into(),
+        Some(_) => usage_error(error),
+    })?;
     answer!(
         "restored {} keys at revision {} to {}; start the member with: {} node --name {} --data-dir {} …",
         restored.keys,

@@ -74,12 +74,7 @@ use users::Authenticator;
 pub const MESSAGE_BYTES_MAX: usize = crate::service::validate::REQUEST_BYTES_MAX + (512 << 10);
 
 /// Creates all services on a member's client URL. `now` is the node's [`tribunal_env::Clock::monotonic`].
-pub fn router<C: Consensus>(consensus: C, now: impl Fn() -> Duration + Send + Sync + 'static) -> Routes {
-    router_with(consensus, now, WatchSettings::default(), UserSettings::default())
-}
-
-/// Like [`router`], with settings for watches and users.
-pub fn router_with<C: Consensus>(
+pub fn router<C: Consensus>(
     consensus: C,
     now: impl Fn() -> Duration + Send + Sync + 'static,
     watches: WatchSettings,
@@ -185,8 +180,3 @@ async fn unknown_service_response(uri: Uri) -> Response<Body> {
 fn to_grpc_status(error: ApiError) -> tonic::Status {
     tonic::Status::new(tonic::Code::from_i32(error.code as i32), error.text)
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::BoxedFuture as Later;

@@ -57,6 +57,7 @@ impl<E: Env> Node<E> {
                 self.inner.metrics.leader_changed();
             }
             let role = match state {
+                _ if self.has_resumed_leadership() => Role::Leader,
                 ServerState::Leader => Role::Leader,
                 ServerState::Follower => Role::Follower,
                 ServerState::Candidate => Role::Candidate,

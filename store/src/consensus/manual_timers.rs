@@ -9,6 +9,7 @@ impl<E: Env> Node<E> {
     pub fn stop_timers(&self) {
         self.inner.silence.disable();
         self.raft().runtime_config().tick(false);
+        self.raft().runtime_config().elect(false);
     }
 
     /// Acts as if the election timeout had passed: asks for pre-votes, and stands for election if they suffice.

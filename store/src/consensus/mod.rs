@@ -9,8 +9,7 @@
 //!   leads (ReadIndex, Raft dissertation §6.4) and the member has applied everything up to the leader's read index.
 //!   This also holds just after a restart: the member's state is behind until then, and a leader has no read index
 //!   before it has committed an entry of its own term.
-//! - A leader that restarts stands for election like any other member (`enable_leader_restore` is off: openraft's
-//!   default resumes leadership with a state machine that is behind).
+//! - A leader that restarts is a follower, and stands for election like any other member.
 //! - No response is sent before the evidence for it is handed to the operating system ([`tribunal_env::Env::settle`]).
 //!
 //! The state machine is in memory. A restart loads the last snapshot and replays the log up to the last commit point
@@ -44,12 +43,10 @@ mod peer;
 mod progress;
 mod raft_config;
 mod requests;
-mod runtime;
 mod settings;
 mod storage;
 mod types;
 pub mod wire;
-mod workarounds;
 
 pub use cluster::identity::{Identity, Peer, cluster_id, member_id};
 pub use node::{Node, REMOVED};

@@ -39,9 +39,8 @@ use super::storage::opening::OpenedStorage;
 use super::storage::space::LogLimits;
 use super::types::{Member, Types};
 use super::wire::{HandshakeRequest, JoinResponse, MemberDetails};
-use super::workarounds::AppendLock;
 use crate::bolt::Pages;
-use crate::defect::{Defect, TimingDefect};
+use crate::defect::Defect;
 use crate::folder::{DirectoryFault, Folder, OpenError};
 use crate::kv::{Kv, Record};
 use crate::metrics::Metrics;
@@ -85,10 +84,11 @@ pub(super) struct NodeState<E: Env> {
     pub(super) known_details: Mutex<BTreeMap<u64, (MemberDetails, u32)>>,
     /// For the defect `ack-before-quorum`: the last entry that was acknowledged before a quorum had it.
     acknowledged: Mutex<(Term, LogIndex)>,
+    /// For the defect `leader-restore`: the term that this member led before its restart.
+    resumed_term: Option<Term>,
     /// The snapshot that is being received, and the id of its content.
     pub(super) incoming: AsyncMutex<Option<(ContentId, SnapshotReceiver<E>)>>,
     pub(super) assembly: MessageAssembler,
-    pub(super) append_lock: AppendLock,
     /// `None` with a planted defect: the member does not check its directory.
     pub(super) folder: Option<Arc<Folder<E>>>,
     pub(super) gate: AdmissionGate<E>,
@@ -111,17 +111,8 @@ impl<E: Env> Node<E> {
     /// All members of a new cluster found it with the same membership, which gives each the same first entry (openraft,
     /// `Raft::initialize`). A member whose disk holds a vote or an entry never founds a cluster again.
     pub async fn start(env: E, settings: NodeSettings) -> Result<Self, StartError> {
-        Self::start_with_timing_defect(env, settings, None).await
-    }
-
-    /// Like [`Node::start`], with a planted defect of the kind that [`NodeSettings::defects`] cannot hold.
-    pub async fn start_with_timing_defect(
-        env: E,
-        settings: NodeSettings,
-        defect: Option<TimingDefect>,
-    ) -> Result<Self, StartError> {
         let limits = RequestLimits::default();
-        Self::start_with_capability(env, settings, limits, capability::ALARMS.level, defect).await
+        Self::start_with_capability(env, settings, limits, capability::ALARMS.level).await
     }
 
     /// Like [`Node::start`], for a member whose transport can carry the largest requests that `limits` may allow.
@@ -129,9 +120,8 @@ impl<E: Env> Node<E> {
         env: E,
         settings: NodeSettings,
         limits: RequestLimits,
-        defect: Option<TimingDefect>,
     ) -> Result<Self, StartError> {
-        Self::start_with_capability(env, settings, limits, capability::LARGE_ENTRIES.level, defect).await
+        Self::start_with_capability(env, settings, limits, capability::LARGE_ENTRIES.level).await
     }
 
     async fn start_with_capability(
@@ -139,7 +129,6 @@ impl<E: Env> Node<E> {
         settings: NodeSettings,
         limits: RequestLimits,
         capability: u32,
-        timing_defect: Option<TimingDefect>,
     ) -> Result<Self, StartError> {
         let index = settings.peers.iter().position(|peer| peer.name == settings.name);
         let Some(index) = index else {
@@ -237,11 +226,13 @@ impl<E: Env> Node<E> {
             env.record(boot.clone());
             log.record_configurations();
         }
+        let led = found.vote.filter(|vote| vote.committed && vote.voted_for == own);
+        let resumed = led.filter(|_| settings.defects.contains(&Defect::LeaderRestore));
         let reads = Arc::new(PendingReads::default());
         let diverged = DivergedPeers::default();
         let contact = Arc::new(LeaderContact::new(&settings));
         let silence = Arc::new(LeaderSilence::new(Arc::clone(&contact), &settings));
-        if timing_defect == Some(TimingDefect::OldLeaderBlocksMajority) {
+        if settings.defects.contains(&Defect::OldLeaderBlocksMajority) {
             silence.disable();
         }
         let folder = folder.map(Arc::new);
@@ -256,7 +247,7 @@ impl<E: Env> Node<E> {
             diverged: diverged.clone(),
             heartbeat: settings.heartbeat,
             election: settings.election,
-            defect: timing_defect,
+            has_fixed_append_deadline: settings.defects.contains(&Defect::FixedAppendDeadline),
         };
         let raft = Raft::new(own.0, config, network, log.clone(), machine.clone()).await;
         let raft = raft.map_err(|error| match log.wal().failure().or(machine.snapshot_errors().1) {
@@ -289,9 +280,9 @@ impl<E: Env> Node<E> {
                 capability,
                 known_details: Mutex::default(),
                 acknowledged: Mutex::default(),
+                resumed_term: resumed.map(|vote| vote.term),
                 incoming: AsyncMutex::default(),
                 assembly: MessageAssembler::default(),
-                append_lock: AppendLock::default(),
                 folder,
                 gate: AdmissionGate::new(),
                 majority_count: AsyncMutex::default(),
@@ -313,7 +304,6 @@ impl<E: Env> Node<E> {
         drop(E::Runtime::spawn(node.clone().watch_membership_changes()));
         drop(E::Runtime::spawn(node.clone().promote_caught_up_learners()));
         drop(E::Runtime::spawn(node.clone().compare_members_periodically()));
-        drop(E::Runtime::spawn(node.clone().purge_after_snapshots()));
         let keeper = node.clone();
         drop(E::Runtime::spawn(async move {
             join(keeper.clone().expire_leases(), keeper.free_space()).await;
@@ -422,8 +412,17 @@ impl<E: Env> Node<E> {
         (last.0 == term).then_some(last.1)
     }
 
+    /// Planted defect `leader-restore`: returns true until this member learns of a term after the one that it led
+    /// before its restart.
+    pub(super) fn has_resumed_leadership(&self) -> bool {
+        self.inner.resumed_term.is_some_and(|term| term.0 >= self.term())
+    }
+
     /// The winner of the latest known term. Requests go there even without recent contact.
     pub(super) fn leader(&self) -> Option<MemberId> {
+        if self.has_resumed_leadership() {
+            return Some(self.id());
+        }
         let metrics = self.inner.raft.metrics();
         let leader = metrics.borrow_watched().current_leader;
         leader.map(MemberId)
@@ -659,7 +658,7 @@ impl<E: Env> Consensus for Node<E> {
             is_learner: metrics
                 .membership_config
                 .membership()
-                .learner_ids()
+                .non_write_voter_ids()
                 .any(|id| id == self.inner.own.0),
             size_bytes: self.inner.machine.allocated_bytes(),
         }

@@ -16,7 +16,6 @@ use tribunal_history::MemberId;
 use tribunal_history::evidence::Configuration;
 use tribunal_proto::peer;
 
-use super::runtime::RaftRuntime;
 use crate::wal::snapshot::StoredSnapshot;
 
 /// openraft's type configuration for a node in the environment `E`. It has no values. The traits are implemented by
@@ -31,9 +30,11 @@ impl<E: Env> RaftTypeConfig for Types<E> {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, Member>;
     type Payload = Payload;
     type Entry = Entry;
-    type AsyncRuntime = RaftRuntime<E::Runtime>;
+    type AsyncRuntime = E::Runtime;
     type Responder<T>
         = openraft::impls::ProgressResponder<Self, T>
     where
@@ -50,12 +51,12 @@ pub(super) type LeaderId = leader_id_std::LeaderId<u64, u64>;
 pub(super) type CommittedLeaderId = leader_id_std::CommittedLeaderId<u64>;
 pub(super) type Vote = openraft::Vote<LeaderId>;
 pub(super) type LogId = openraft::LogId<CommittedLeaderId>;
-pub(super) type Payload = EntryPayload<Proposal, u64, Member>;
+pub(super) type Payload = EntryPayload<Proposal, Membership>;
 pub(super) type Entry = openraft::Entry<CommittedLeaderId, Payload>;
-pub(super) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, Member>;
-pub(super) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, Member>;
+pub(super) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
+pub(super) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
 pub(super) type Membership = openraft::Membership<u64, Member>;
-pub(super) type Snapshot<E> = openraft::Snapshot<CommittedLeaderId, u64, Member, StoredSnapshot<E>>;
+pub(super) type Snapshot<E> = openraft::Snapshot<CommittedLeaderId, Membership, StoredSnapshot<E>>;
 
 /// Converts a membership for evidence.
 pub(super) fn membership_to_configuration(membership: &Membership) -> Configuration {
@@ -67,7 +68,7 @@ pub(super) fn membership_to_configuration(membership: &Membership) -> Configurat
     let voters = membership.get_joint_config().iter();
     Configuration {
         voters: voters.map(|set| sorted(&mut set.iter().copied())).collect(),
-        learners: sorted(&mut membership.learner_ids()),
+        learners: sorted(&mut membership.non_write_voter_ids()),
     }
 }
 

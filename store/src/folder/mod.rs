@@ -288,8 +288,3 @@ fn random_directory_id<E: Env>(env: &E, member: MemberId) -> u64 {
     });
     rng.next_u64().max(1)
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{DirectoryFault as Unfit, DurablePoint as Reached};

@@ -197,8 +197,3 @@ fn decode(slot: &[u8]) -> Option<(u64, DurablePoint)> {
     let mark = u32::from_le_bytes(*mark);
     Some((number, DurablePoint { batch, mark, covered }))
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::DurablePoint as Reached;

@@ -337,10 +337,5 @@ fn next_digest(digest: u128, key: &[u8], version: &Version) -> u128 {
     xxh3_128(&bytes)
 }
 
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{FrozenKv as Frozen, RaftMetadata as Surroundings};
-
 #[cfg(test)]
 mod tests;

@@ -13,9 +13,9 @@ use tokio::sync::{SetOnce, mpsc};
 use tonic::transport::Server;
 
 use super::authority::AuthorityRepair;
+use super::config::NodeConfig;
 use super::deferred::DeferredService;
 use super::listener::Listener;
-use super::options::NodeOptions;
 use super::tls::{Acceptor, Connection, Side, accept_connections};
 use crate::api::StopSignal;
 
@@ -58,7 +58,7 @@ impl ClientServers {
         &self,
         listeners: Vec<(Listener, Option<Acceptor>)>,
         kind: ListenerKind,
-        options: &NodeOptions,
+        config: &NodeConfig,
         servers: &mut Servers,
     ) -> Vec<(DeferredService, bool)> {
         let mut services = Vec::new();
@@ -75,9 +75,9 @@ impl ClientServers {
 
             let server = Server::builder()
                 .accept_http1(true)
-                .max_concurrent_streams(options.concurrent_streams_max)
-                .http2_keepalive_interval(options.keepalive.map(|(interval, _)| interval))
-                .http2_keepalive_timeout(options.keepalive.map(|(_, timeout)| timeout));
+                .max_concurrent_streams(config.concurrent_streams_max)
+                .http2_keepalive_interval(config.keepalive.map(|(interval, _)| interval))
+                .http2_keepalive_timeout(config.keepalive.map(|(_, timeout)| timeout));
             let running = self.running.clone().filter(|_| kind == ListenerKind::Api);
             let stopping = self.stop_signal();
             servers.spawn(async move {

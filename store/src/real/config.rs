@@ -5,9 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::compactor::Retention;
-use super::tls::{TlsError, TlsFiles};
-use crate::consensus::StartError;
+use super::credentials::BCRYPT_COST;
+use super::tls::{TlsError, TlsFiles, TlsPolicy};
+use super::token_kind::TokenKind;
+use crate::api::TOKEN_TTL;
+use crate::consensus::{ENTRIES_KEPT, QUOTA_BYTES, StartError};
 use crate::defect::Defects;
+use crate::service::RequestLimits;
 use crate::wal::WalError;
 
 /// The fate of unsynced writes when the process dies.
@@ -64,25 +68,94 @@ pub struct NodeConfig {
     pub incarnation: u32,
     /// Seed of this process's random numbers; `None` draws it from the system.
     pub seed: Option<u64>,
-}
-
-/// Optional settings of a member besides the API.
-#[derive(Clone, Debug, Default)]
-pub struct ServerSettings {
-    /// Additional URLs for health and metrics.
-    pub metrics_urls: Vec<String>,
     /// The part of the history to keep; everything if `None`.
     pub retention: Option<Retention>,
+
+    /// URLs for the HTTP pages and the JSON gateway. If there are any, the client URLs serve only gRPC.
+    pub client_http_urls: Vec<String>,
+    /// True if the API is served as JSON too.
+    pub has_gateway: bool,
+    /// The hosts that HTTP requests without TLS may name. An empty list and `*` allow all.
+    pub host_whitelist: Vec<String>,
+    /// The origins from which cross-origin HTTP requests are allowed. `*` allows all.
+    pub cors_origins: Vec<String>,
+    /// Limits on clients' requests.
+    pub limits: RequestLimits,
+    /// Limit on the concurrent streams of each client connection.
+    pub concurrent_streams_max: Option<u32>,
+    /// The time of silence after which a client is pinged, and the time that it has to respond.
+    pub keepalive: Option<(Duration, Duration)>,
     /// Interval of progress notifications for watches that request them; `None` for the default.
     pub progress_period: Option<Duration>,
+
+    /// Additional URLs for health and metrics.
+    pub metrics_urls: Vec<String>,
+    /// True if the metrics leave out the durations of gRPC requests.
+    pub basic_metrics: bool,
+    /// True if the member sends `READY=1` to `$NOTIFY_SOCKET` when it is ready.
+    pub notifies_systemd: bool,
+
     /// Certificates for `https` URLs of clients.
     pub client_tls: TlsFiles,
     /// Certificates for `https` URLs between members.
     pub peer_tls: TlsFiles,
-    /// Time after its last use at which a user's token expires; `None` for the default.
-    pub token_ttl: Option<Duration>,
-    /// Cost of a password's bcrypt hash; `None` for the default.
-    pub bcrypt_cost: Option<u32>,
+    /// The certificate and key for connections to other members; `None` for those of `peer_tls`.
+    pub peer_client_identity: Option<(PathBuf, PathBuf)>,
+    /// Settings for all TLS connections.
+    pub tls_policy: TlsPolicy,
+    /// The kind of token that a user gets for a password.
+    pub tokens: TokenKind,
+    /// Time after its last use at which a user's token expires.
+    pub token_ttl: Duration,
+    /// Cost of a password's bcrypt hash.
+    pub bcrypt_cost: u32,
+}
+
+impl NodeConfig {
+    /// Returns the only member of a new cluster, with etcd's defaults.
+    pub fn alone(name: &str, data_dir: PathBuf, client_urls: Vec<String>, peer_urls: Vec<String>) -> Self {
+        Self {
+            name: name.to_owned(),
+            data_dir,
+            listen_client_urls: client_urls.clone(),
+            advertise_client_urls: client_urls,
+            listen_peer_urls: peer_urls.clone(),
+            advertise_peer_urls: peer_urls.clone(),
+            initial_cluster: vec![(name.to_owned(), peer_urls)],
+            joins: false,
+            forces_new_cluster: false,
+            cluster_token: "etcd-cluster".to_owned(),
+            heartbeat_ms: 100,
+            election_ms: 1_000,
+            snapshot_count: 100_000,
+            entries_kept: ENTRIES_KEPT,
+            quota_bytes: QUOTA_BYTES,
+            disk: DiskKind::Real,
+            defects: Defects::new(),
+            evidence: None,
+            incarnation: 0,
+            seed: None,
+            retention: None,
+            client_http_urls: Vec::new(),
+            has_gateway: true,
+            host_whitelist: Vec::new(),
+            cors_origins: Vec::new(),
+            limits: RequestLimits::default(),
+            concurrent_streams_max: None,
+            keepalive: None,
+            progress_period: None,
+            metrics_urls: Vec::new(),
+            basic_metrics: false,
+            notifies_systemd: false,
+            client_tls: TlsFiles::default(),
+            peer_tls: TlsFiles::default(),
+            peer_client_identity: None,
+            tls_policy: TlsPolicy::default(),
+            tokens: TokenKind::default(),
+            token_ttl: TOKEN_TTL,
+            bcrypt_cost: BCRYPT_COST,
+        }
+    }
 }
 
 /// An error that prevents or ends a member's run.

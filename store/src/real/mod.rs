@@ -28,7 +28,6 @@ mod listener;
 mod log;
 mod metrics;
 mod monitor;
-mod options;
 mod privacy;
 mod restore;
 mod run;
@@ -45,21 +44,15 @@ mod volatile;
 
 pub use clock::RealClock;
 pub use compactor::Retention;
-pub use config::{DiskKind, NodeConfig, NodeError, ServerSettings};
+pub use config::{DiskKind, NodeConfig, NodeError};
 pub use credentials::{BCRYPT_COST, Credentials};
 pub use disk::{AnyDisk, AnyFile};
 pub use env::RealEnv;
 pub use evidence::EvidenceFile;
 pub use log::{LogFormat, LogLevel, Logging};
-pub use options::NodeOptions;
-pub use restore::{RestoreConfig, RestoreError, Restored, restore, restore_with_bump};
-pub use run::{run, run_with, run_with_options};
+pub use restore::{RestoreConfig, RestoreError, Restored, restore};
+pub use run::run;
 pub use server::{AcceptedStream, CallHandler, serve_peers};
-pub use tls::{TlsError, TlsFiles, TlsLimits};
+pub use tls::{TlsError, TlsFiles, TlsLimits, TlsPolicy};
 pub use token_kind::{TokenKind, TokenKindError};
 pub use transport::{GrpcStream, GrpcTransport};
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{CallHandler as Answers, ServerSettings as Upkeep};

@@ -49,6 +49,9 @@ pub struct RestoreConfig {
     pub cluster_token: String,
     /// True if a missing or wrong hash is ignored.
     pub skips_hash_check: bool,
+    /// etcd's `--bump-revision` and `--mark-compacted`: unless this is 0, it is added to the revision, and all earlier
+    /// revisions are compacted. Every member needs the same amount.
+    pub revision_bump: u64,
 }
 
 /// The content of a restored directory.
@@ -134,23 +137,14 @@ pub enum RestoreError {
 /// The snapshot is damaged or holds data that this store does not support, the directory is not empty, or the flags
 /// contradict each other.
 pub async fn restore(config: &RestoreConfig) -> Result<Restored, RestoreError> {
-    restore_with_bump(config, 0).await
-}
-
-/// Like [`restore`], with etcd's `--bump-revision` and `--mark-compacted`: unless `bump` is 0, it is added to the
-/// revision, and all earlier revisions are compacted. Every member needs the same amount.
-///
-/// # Errors
-/// As for [`restore`].
-pub async fn restore_with_bump(config: &RestoreConfig, bump: u64) -> Result<Restored, RestoreError> {
     let (peers, index) = initial_peers(config)?;
     if fs::read_dir(&config.data_dir).is_ok_and(|mut entries| entries.next().is_some()) {
         let path = config.data_dir.clone();
         return Err(RestoreError::NotEmpty { path });
     }
     let mut state = load_snapshot(&config.snapshot, config.skips_hash_check)?;
-    if bump > 0 {
-        state.bump_revision(bump);
+    if config.revision_bump > 0 {
+        state.bump_revision(config.revision_bump);
     }
     let restored = Restored {
         revision: state.revision(),
@@ -160,7 +154,7 @@ pub async fn restore_with_bump(config: &RestoreConfig, bump: u64) -> Result<Rest
     let own = Identity::of_founder(&peers, index, &config.cluster_token).member;
     let disk = AnyDisk::new(DiskKind::Real, config.data_dir.clone());
     // The transport is never used.
-    let transport = GrpcTransport::start(own, 0, [], Duration::from_secs(1));
+    let transport = GrpcTransport::start(own, 0, [], Duration::from_secs(1), None);
     let env = RealEnv::new(disk, transport, None, None, 0);
     let made = restore_state(&env, &peers, index, &config.cluster_token, state).await;
     drop(locks);

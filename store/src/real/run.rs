@@ -16,8 +16,8 @@ use tribunal_history::MemberId;
 
 use super::client_servers::{ClientServers, ListenerKind, Servers};
 use super::compactor::run_auto_compaction;
-use super::config::{NodeConfig, NodeError, ServerSettings};
-use super::credentials::{BCRYPT_COST, Credentials};
+use super::config::{NodeConfig, NodeError};
+use super::credentials::Credentials;
 use super::descriptors::{Budget, Budgets};
 use super::disk::AnyDisk;
 use super::env::RealEnv;
@@ -26,13 +26,12 @@ use super::evidence::EvidenceFile;
 use super::listener::{Listener, socket_path};
 use super::metrics;
 use super::monitor::{report_peer_urls, report_quorum};
-use super::options::NodeOptions;
 use super::privacy;
 use super::server::serve_peers_with;
 use super::systemd;
 use super::tls::{Acceptor, Side, TlsDialer, TlsFiles};
 use super::transport::{GrpcTransport, PeerAddresses, request_join};
-use crate::api::{self, ApiSettings, TOKEN_TTL, UserSettings};
+use crate::api::{self, ApiSettings, UserSettings};
 use crate::consensus::wire::JoinResponse;
 use crate::consensus::{Identity, Node, NodeSettings, Peer, PeerHandler, REMOVED};
 use crate::folder::manifest;
@@ -58,37 +57,18 @@ const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// Runs a member until `shutdown` completes or it cannot go on.
 pub async fn run(config: NodeConfig, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
-    run_with(config, ServerSettings::default(), shutdown).await
-}
-
-/// Like [`run`], with optional settings.
-pub async fn run_with(
-    config: NodeConfig,
-    server: ServerSettings,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), NodeError> {
-    run_with_options(config, server.into(), shutdown).await
-}
-
-/// Like [`run`], with all optional settings.
-pub async fn run_with_options(
-    config: NodeConfig,
-    options: NodeOptions,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), NodeError> {
-    run_until(config, options, Box::pin(shutdown)).await
+    run_until(config, Box::pin(shutdown)).await
 }
 
 /// Boxed and without type parameters, so that the whole member is compiled in this crate and not again in each
 /// caller's.
 fn run_until<'a>(
     config: NodeConfig,
-    options: NodeOptions,
     shutdown: Pin<Box<dyn Future<Output = ()> + 'a>>,
 ) -> Pin<Box<dyn Future<Output = Result<(), NodeError>> + 'a>> {
     Box::pin(async move {
         let mut servers = Servers::new();
-        let ended = serve_until(config, options, &mut servers, shutdown).await;
+        let ended = serve_until(config, &mut servers, shutdown).await;
         // A start that fails must free its ports too.
         servers.shutdown().await;
         ended
@@ -97,14 +77,12 @@ fn run_until<'a>(
 
 async fn serve_until(
     config: NodeConfig,
-    options: NodeOptions,
     servers: &mut Servers,
     mut shutdown: Pin<Box<dyn Future<Output = ()> + '_>>,
 ) -> Result<(), NodeError> {
-    let server = &options.server;
     etcd_data::reject_etcd_directory(&config)?;
     let locks = lock_data_dir(&config.data_dir)?;
-    let tls = MemberTls::open(&config, &options)?;
+    let tls = MemberTls::open(&config)?;
     // Members connect to each other only over TCP.
     if let Some(url) = config.listen_peer_urls.iter().find(|url| socket_path(url).is_some()) {
         return Err(NodeError::Url { url: url.clone() });
@@ -112,12 +90,12 @@ async fn serve_until(
     let budgets = Budgets::from_process_limit();
     let peer_listeners = listen(&config.listen_peer_urls, tls.peers.as_ref(), &budgets.peers).await?;
     let client_listeners = listen(&config.listen_client_urls, tls.clients.as_ref(), &budgets.clients).await?;
-    let http_listeners = listen(&options.client_http_urls, tls.clients.as_ref(), &budgets.clients).await?;
-    let metrics_listeners = listen(&server.metrics_urls, tls.clients.as_ref(), &budgets.monitoring).await?;
+    let http_listeners = listen(&config.client_http_urls, tls.clients.as_ref(), &budgets.clients).await?;
+    let metrics_listeners = listen(&config.metrics_urls, tls.clients.as_ref(), &budgets.monitoring).await?;
     let clients = ClientServers::new();
-    let client_listeners = clients.serve(client_listeners, ListenerKind::Api, &options, servers);
-    let http_listeners = clients.serve(http_listeners, ListenerKind::Api, &options, servers);
-    let metrics_listeners = clients.serve(metrics_listeners, ListenerKind::Monitoring, &options, servers);
+    let client_listeners = clients.serve(client_listeners, ListenerKind::Api, &config, servers);
+    let http_listeners = clients.serve(http_listeners, ListenerKind::Api, &config, servers);
+    let metrics_listeners = clients.serve(metrics_listeners, ListenerKind::Monitoring, &config, servers);
 
     let evidence = match &config.evidence {
         None => None,
@@ -133,25 +111,25 @@ async fn serve_until(
     };
     let own = identity.member;
     let settings = node_settings(&config, identity);
-    let transport = GrpcTransport::start_with(own, config.incarnation, [], settings.election, tls.dialer);
+    let transport = GrpcTransport::start(own, config.incarnation, [], settings.election, tls.dialer);
     for (member, urls) in neighbours {
         transport.learn(member, &urls);
     }
     let env = RealEnv::new(disk, transport, evidence, config.seed, config.incarnation);
 
-    let mut limits = options.limits;
+    let mut limits = config.limits;
     if limits.request_bytes > REQUEST_BYTES_CEILING {
         tracing::warn!("--max-request-bytes is reduced to {REQUEST_BYTES_CEILING}, the most that this store supports");
         limits.request_bytes = REQUEST_BYTES_CEILING;
     }
-    let node = Node::start_with_limits(env.clone(), settings, limits, options.timing_defect)
+    let node = Node::start_with_limits(env.clone(), settings, limits)
         .await
         .map_err(|source| NodeError::Start {
             path: config.data_dir.clone(),
             source,
         })?;
     let sources = env.clone();
-    node.own_metrics().set_basic(options.basic_metrics);
+    node.own_metrics().set_basic(config.basic_metrics);
     node.own_metrics().add_source(move || {
         [
             sources.disk().metrics(),
@@ -166,30 +144,30 @@ async fn serve_until(
     }
     let usual = WatchSettings::default();
     let watches = WatchSettings {
-        progress_period: server.progress_period.unwrap_or(usual.progress_period),
+        progress_period: config.progress_period.unwrap_or(usual.progress_period),
         ..usual
     };
     let users = UserSettings {
-        credentials: Some(Arc::new(Credentials::new(server.bcrypt_cost.unwrap_or(BCRYPT_COST)))),
-        by_certificate: server.client_tls.client_cert_auth,
-        token_ttl: server.token_ttl.unwrap_or(TOKEN_TTL),
+        credentials: Some(Arc::new(Credentials::new(config.bcrypt_cost))),
+        by_certificate: config.client_tls.client_cert_auth,
+        token_ttl: config.token_ttl,
     };
     let clock = *env.clock();
     let settings = ApiSettings {
         watches,
         users,
-        jwt: options.tokens.jwt.clone(),
-        has_gateway: !options.disables_gateway,
+        jwt: config.tokens.jwt.clone(),
+        has_gateway: config.has_gateway,
         stopping: clients.stop_signal(),
     };
-    let api = api::client_service(node.clone(), move || clock.monotonic(), settings).with_cors(&options.cors_origins);
+    let api = api::client_service(node.clone(), move || clock.monotonic(), settings).with_cors(&config.cors_origins);
     let on_client_urls = match http_listeners[..] {
         [] => api.clone(),
         _ => api.clone().without_http_routes(),
     };
     for (listeners, service, hosts) in [
-        (client_listeners, on_client_urls, &options.host_whitelist[..]),
-        (http_listeners, api.without_grpc(), &options.host_whitelist),
+        (client_listeners, on_client_urls, &config.host_whitelist[..]),
+        (http_listeners, api.without_grpc(), &config.host_whitelist),
         (metrics_listeners, api::monitoring_service(node.clone()), &[]),
     ] {
         for (deferred, is_secure) in listeners {
@@ -207,7 +185,7 @@ async fn serve_until(
         }
     };
     let compacting = async {
-        match server.retention {
+        match config.retention {
             Some(retention) => run_auto_compaction(node.clone(), retention, || clock.monotonic()).await,
             None => std::future::pending().await,
         }
@@ -222,7 +200,7 @@ async fn serve_until(
         }
         never = report_quorum(&node, &env, heartbeat) => match never {},
         never = report_peer_urls(&node, &config) => match never {},
-        never = report_readiness(&config, &node, &clients, options.notifies_systemd) => match never {},
+        never = report_readiness(&config, &node, &clients, config.notifies_systemd) => match never {},
         why = node.failed() => {
             if why == REMOVED {
                 tracing::warn!("{}: {REMOVED}", config.name);
@@ -474,9 +452,8 @@ struct MemberTls {
 }
 
 impl MemberTls {
-    fn open(config: &NodeConfig, options: &NodeOptions) -> Result<Self, NodeError> {
-        let server = &options.server;
-        let policy = options.tls_policy;
+    fn open(config: &NodeConfig) -> Result<Self, NodeError> {
+        let policy = config.tls_policy;
         let made = config.data_dir.join("fixtures");
         let acceptor = |side: Side, files: &TlsFiles, folder: &str, listen: &[&[String]], advertised: &[String]| {
             let urls: Vec<String> = listen.iter().copied().flatten().cloned().collect();
@@ -494,26 +471,26 @@ impl MemberTls {
         };
         let clients = acceptor(
             Side::Client,
-            &server.client_tls,
+            &config.client_tls,
             "client",
             &[
                 &config.listen_client_urls,
-                &options.client_http_urls,
-                &server.metrics_urls,
+                &config.client_http_urls,
+                &config.metrics_urls,
             ],
             &config.advertise_client_urls,
         )?;
         let peers = acceptor(
             Side::Peer,
-            &server.peer_tls,
+            &config.peer_tls,
             "peer",
             &[&config.listen_peer_urls],
             &config.advertise_peer_urls,
         )?;
         let members = config.initial_cluster.iter().flat_map(|(_, urls)| urls);
         let dials = config.listen_peer_urls.iter().chain(members).any(|url| is_secure(url));
-        let mut outgoing = server.peer_tls.clone();
-        if let Some((cert, key)) = options.peer_client_identity.clone() {
+        let mut outgoing = config.peer_tls.clone();
+        if let Some((cert, key)) = config.peer_client_identity.clone() {
             outgoing.cert_file = Some(cert);
             outgoing.key_file = Some(key);
         }

@@ -107,18 +107,9 @@ struct Connection {
 }
 
 impl GrpcTransport {
-    /// Creates a transport from `member` to `peers` with their URLs, and to members that it learns of later.
+    /// Creates a transport from `member` to `peers` with their URLs, and to members that it learns of later. `dialer` has
+    /// the certificates for `https` URLs.
     pub fn start(
-        member: MemberId,
-        incarnation: u32,
-        peers: impl IntoIterator<Item = (MemberId, Vec<String>)>,
-        election: Duration,
-    ) -> Self {
-        Self::start_with(member, incarnation, peers, election, None)
-    }
-
-    /// Like [`GrpcTransport::start`], with certificates for members with `https` URLs.
-    pub(super) fn start_with(
         member: MemberId,
         incarnation: u32,
         peers: impl IntoIterator<Item = (MemberId, Vec<String>)>,

@@ -101,7 +101,7 @@ impl<C: Consensus> KvService<C> {
     pub async fn txn(&self, context: Context, request: TxnRequest) -> Result<TxnResponse, ApiError> {
         // Checked first, since the size bounds the work of the other checks.
         self.consensus.request_limits().check_size(&request)?;
-        validate::txn_with_limit(&request, self.consensus.request_limits().txn_operations)?;
+        validate::txn(&request, self.consensus.request_limits().txn_operations)?;
 
         let mut response = if kv::is_read_only(&request) {
             self.read_txn(context, &request).await?

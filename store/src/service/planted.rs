@@ -10,7 +10,7 @@ use crate::defect::Defect;
 pub(super) fn split_events_with_defects(consensus: &impl Consensus, mut events: Vec<Event>) -> Vec<Vec<Event>> {
     let key = |event: &Event| event.kv.as_ref().map(|kv| kv.key.clone());
     let revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-    if consensus.has_defect(Defect::CompactedDeleteNotTold) {
+    if consensus.has_defect(Defect::CompactedDeleteMissed) {
         let compacted = consensus.with_state(|kv| kv.compacted());
         events.retain(|event| event.r#type == EventType::Put as i32 || revision(event) != compacted);
     }
@@ -30,7 +30,7 @@ pub(super) fn split_events_with_defects(consensus: &impl Consensus, mut events: 
             event.prev_kv = event.prev_kv.take().and(event.kv.clone());
         }
     }
-    if consensus.has_defect(Defect::LastEventToldTwice) {
+    if consensus.has_defect(Defect::DuplicateEvent) {
         let last = events.last().cloned();
         return vec![events, last.into_iter().collect()];
     }

@@ -71,17 +71,12 @@ pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), ApiError> {
     }
 }
 
-/// Checks a transaction.
+/// Checks a transaction. The limit on the total number of operations grows with `operations_max`.
 ///
 /// # Errors
 /// There are too many compares or operations, or they are nested too deep; a compare has no key; an operation is
 /// invalid; a key is put twice, or put and deleted.
-pub fn txn(request: &TxnRequest) -> Result<(), ApiError> {
-    txn_with_limit(request, TXN_OPERATIONS_MAX)
-}
-
-/// Like [`txn`], with a configured limit on operations. The limit on the total grows with it.
-pub(super) fn txn_with_limit(request: &TxnRequest, operations_max: usize) -> Result<(), ApiError> {
+pub fn txn(request: &TxnRequest, operations_max: usize) -> Result<(), ApiError> {
     check_operations(request, operations_max, TXN_DEPTH_MAX)?;
     let total_max = operations_max.saturating_mul(TXN_OPERATIONS_TOTAL_MAX / TXN_OPERATIONS_MAX);
     if kv::count_operations(request) > total_max.max(TXN_OPERATIONS_TOTAL_MAX) {
@@ -221,6 +216,10 @@ mod tests {
     use tribunal_proto::etcdserverpb::Compare;
 
     use super::*;
+
+    fn txn(request: &TxnRequest) -> Result<(), ApiError> {
+        super::txn(request, TXN_OPERATIONS_MAX)
+    }
 
     fn bytes(text: &str) -> Bytes {
         Bytes::copy_from_slice(text.as_bytes())

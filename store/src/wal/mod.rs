@@ -164,8 +164,3 @@ pub fn chain(previous: Chain, term: Term, index: LogIndex, payload: &[u8]) -> Ch
     hash.update(payload);
     Chain(hash.digest128())
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{DurableCallback as Done, LogImage as Image};

@@ -392,7 +392,9 @@ fn apply_planted_defects(
             frame::accept_torn(bytes, &mut scan);
             Ok(scan)
         }
-        Err(_) if defects.contains(&Defect::DamageTakenForTheEnd) => Ok(frame::scan_up_to_damage(bytes, first_batch)),
+        Err(_) if defects.contains(&Defect::RecoveryStopsAtCorruption) => {
+            Ok(frame::scan_up_to_damage(bytes, first_batch))
+        }
         scan => scan,
     }
 }
@@ -450,8 +452,3 @@ pub(super) async fn read_all<F: DiskFile>(file: &F, path: &str) -> Result<bytes:
 pub(super) fn term_of(vote: Option<Ballot>) -> Term {
     vote.map(|ballot| ballot.term).unwrap_or_default()
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::LogImage as Image;

@@ -154,13 +154,9 @@ impl<E: Env> SnapshotStore<E> {
 
     /// Makes a snapshot as of an entry the current one and removes the previous one; durable when it returns. A
     /// snapshot that is not newer than the current one is removed instead. Returns whether it was kept.
-    pub async fn keep(&self, term: Term, index: LogIndex, stored: StoredSnapshot<E>) -> Result<bool, WalError> {
-        self.keep_after(term, index, 0, stored).await
-    }
-
-    /// Like [`SnapshotStore::keep`], for a log whose last durable batch is `batch`: a log that ends before that batch
-    /// is an older copy.
-    pub async fn keep_after(
+    ///
+    /// `batch` is the log's last durable batch: a log that ends before it is an older copy.
+    pub async fn keep(
         &self,
         term: Term,
         index: LogIndex,
@@ -550,8 +546,3 @@ fn corruption_error(path: &str, offset: u64, what: &str) -> WalError {
 fn snapshot_path(name: &str) -> String {
     format!("{FOLDER}/{name}")
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{SnapshotReceiver as Incoming, SnapshotWriter as Outgoing, StoredSnapshot as Stored};

@@ -761,8 +761,3 @@ impl<E: Env> Writer<E> {
 
 /// Maximum time by which a planted defect that acknowledges early postpones the sync.
 const LATE_SYNC: Duration = Duration::from_millis(250);
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::DurableCallback as Done;

@@ -6,8 +6,7 @@ use tokio::net::TcpStream;
 use tribunal_proto::etcdserverpb::alarm_request::AlarmAction;
 use tribunal_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use tribunal_proto::etcdserverpb::{AlarmRequest, RequestOp};
-use tribunal_store::consensus::ENTRIES_KEPT;
-use tribunal_store::real::{DiskKind, NodeConfig, NodeOptions, run_with_options};
+use tribunal_store::real::{NodeConfig, run};
 use tribunal_store::service::RequestLimits;
 
 use super::*;
@@ -50,35 +49,22 @@ impl Store {
 
     /// Runs the member until `client` completes.
     fn serve(&self, client: impl Future<Output = ()>) {
-        let config = NodeConfig {
-            name: "n1".to_owned(),
-            data_dir: self.directory.path().join("data"),
-            listen_client_urls: vec![self.client_url.clone()],
-            advertise_client_urls: vec![self.client_url.clone()],
-            listen_peer_urls: vec![self.peer_url.clone()],
-            advertise_peer_urls: vec![self.peer_url.clone()],
-            initial_cluster: vec![("n1".to_owned(), vec![self.peer_url.clone()])],
-            joins: false,
-            forces_new_cluster: false,
-            cluster_token: "test".to_owned(),
-            heartbeat_ms: 100,
-            election_ms: 1000,
-            snapshot_count: 100_000,
-            entries_kept: ENTRIES_KEPT,
-            quota_bytes: QUOTA_BYTES,
-            disk: DiskKind::Real,
-            defects: [].into(),
-            evidence: None,
-            incarnation: 0,
-            seed: None,
-        };
         let mut limits = RequestLimits::default();
         limits.request_bytes = 3_000_000;
         limits.txn_operations = 200;
-        let options = NodeOptions::default()
-            .request_limits(limits)
-            .cors(vec![ORIGIN.to_owned()]);
-        block_on(run_with_options(config, options, client)).expect("the member runs");
+        let data_dir = self.directory.path().join("data");
+        let config = NodeConfig {
+            limits,
+            quota_bytes: QUOTA_BYTES,
+            cors_origins: vec![ORIGIN.to_owned()],
+            ..NodeConfig::alone(
+                "n1",
+                data_dir,
+                vec![self.client_url.clone()],
+                vec![self.peer_url.clone()],
+            )
+        };
+        block_on(run(config, client)).expect("the member runs");
     }
 }
 

@@ -64,7 +64,12 @@ fn responses_match_etcd() {
     runtime.block_on(async {
         let mut theirs = KvClient::new(etcd.connect().await);
         let state = Single::default();
-        let mut ours = KvClient::new(api::router(state.clone(), || Duration::ZERO));
+        let mut ours = KvClient::new(api::router(
+            state.clone(),
+            || Duration::ZERO,
+            Default::default(),
+            Default::default(),
+        ));
         let rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
         let mut runner = TestRunner::new_with_rng(Config::default(), rng);
         let mut refused = 0;
@@ -108,7 +113,12 @@ fn watch_events_match_etcd() {
     runtime.block_on(async {
         let state = Single::default();
         let mut theirs = Clients::new(etcd.connect().await);
-        let mut ours = Clients::new(api::router(state.clone(), || Duration::ZERO));
+        let mut ours = Clients::new(api::router(
+            state.clone(),
+            || Duration::ZERO,
+            Default::default(),
+            Default::default(),
+        ));
         let rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
         let mut runner = TestRunner::new_with_rng(Config::default(), rng);
         let mut events = 0;

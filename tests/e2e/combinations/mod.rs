@@ -97,7 +97,7 @@ fn check_table(host: Host) {
 
 /// Several shipped systems require the private network, and every crash test the volatile disk.
 fn check_table_if_possible(host: Host) {
-    if let Err(reason) = tribunal::world::process::try_own_disks(crate::support::program().as_ref()) {
+    if let Err(reason) = tribunal_world_process::try_own_disks(crate::support::program().as_ref()) {
         return crate::support::skip(reason);
     }
     if crate::network::has_private_network() {

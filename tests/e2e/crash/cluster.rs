@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use tempfile::TempDir;
-use tribunal::world::process::try_own_disks;
+use tribunal_world_process::try_own_disks;
 
 use crate::reference_store::{copy_store, tribunal};
 use crate::support::{program, skip};

@@ -10,9 +10,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use tribunal::world::process::try_own_disks;
 use tribunal_history::{Record as _, Report};
 use tribunal_runner::Test;
+use tribunal_world_process::try_own_disks;
 
 use crate::support;
 

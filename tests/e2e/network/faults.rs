@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
-use tribunal::world::NoRecorder;
-use tribunal::world::process::{Cluster, ClusterConfig, ClusterTarget, NetworkMode, System, SystemFile};
 use tribunal_history::{Direction, Fault, LinkEffect, NodeId, Select};
 use tribunal_nemesis::{Effect, Target as _};
+use tribunal_world::NoRecorder;
+use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, NetworkMode, System, SystemFile};
 
 use super::has_private_network;
 use crate::support::program;
@@ -85,10 +85,11 @@ impl Probes {
         std::fs::write(directory.path().join("probe.py"), include_str!("probe.py")).expect("written");
         let system = System::File(Arc::new(SystemFile::load(&path).expect("a system file")));
         let config = ClusterConfig {
+            network: mode,
             trampoline: program().into(),
             ..ClusterConfig::new(system, 5, directory.path().join("run"))
         };
-        let cluster = Cluster::start_on(config, mode, Arc::new(NoRecorder)).await;
+        let cluster = Cluster::start(config, Arc::new(NoRecorder)).await;
         let cluster = cluster.expect("it starts");
         Self {
             target: cluster.target(),

@@ -12,8 +12,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use tribunal::world::process::network::try_private_network;
 use tribunal_history::{Manifest, Record as _};
+use tribunal_world_process::network::try_private_network;
 
 use crate::support::{has_root_for, program, skip};
 

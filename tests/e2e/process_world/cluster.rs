@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use tribunal::world::process::{Builtin, Cluster, ClusterConfig, ClusterTarget, DiskMode, Etcd, System, WorldError};
-use tribunal::world::{ClusterRecorder, NoRecorder};
 use tribunal_history::evidence::decode_to_end;
 use tribunal_history::{Direction, Fault, FaultKind, Incarnation, NodeId, NodeState, Select, Term};
 use tribunal_nemesis::{Effect, Target};
+use tribunal_world::{ClusterRecorder, NoRecorder};
+use tribunal_world_process::{Builtin, Cluster, ClusterConfig, ClusterTarget, DiskMode, Etcd, System, WorldError};
 
 use crate::process_world::{BOUND, tribunal};
 

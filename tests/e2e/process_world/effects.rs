@@ -5,13 +5,13 @@
 
 use std::time::{Duration, Instant};
 
-use tribunal::world::process::{ProcessWorld, ToolEnv, try_own_disks};
 use tribunal_history::{
     ClockEffect, Direction, DiskEffect, Fault, FolderEffect, FolderPart, LinkEffect, NodeId, Select,
 };
 use tribunal_nemesis::{Effect, Target as _};
 use tribunal_proto::etcdserverpb::{PutRequest, RangeRequest};
 use tribunal_workload::{Call, Client as _, Failure, Response};
+use tribunal_world_process::{ProcessWorld, ToolEnv, try_own_disks};
 
 use super::life::{Running, builtin, start_with};
 use super::{BOUND, tribunal};

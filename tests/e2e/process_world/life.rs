@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribunal::world::NoRecorder;
-use tribunal::world::process::{Builtin, Cluster, ClusterConfig, ClusterTarget, DiskMode, System, try_own_disks};
 use tribunal_history::{DiskEffect, Fault, FaultKind, NodeId, Select};
 use tribunal_nemesis::{Effect, Target as _};
+use tribunal_world::NoRecorder;
+use tribunal_world_process::{Builtin, Cluster, ClusterConfig, ClusterTarget, DiskMode, System, try_own_disks};
 
 use crate::process_world::{BOUND, tribunal};
 

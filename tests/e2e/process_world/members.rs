@@ -5,14 +5,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribunal::world::process::{Builtin, Cluster, ClusterConfig, ClusterTarget, DiskMode, ProcessWorld, Snapshots};
-use tribunal::world::process::{System, ToolEnv};
-use tribunal::world::{NoRecorder, World as _};
 use tribunal_history::evidence::{self, SnapshotOrigin};
 use tribunal_history::{Evidence, Fault, NodeId, Select};
 use tribunal_nemesis::{Effect, Target as _};
 use tribunal_proto::etcdserverpb::PutRequest;
 use tribunal_workload::{Call, Client as _};
+use tribunal_world::{NoRecorder, World as _};
+use tribunal_world_process::{Builtin, Cluster, ClusterConfig, ClusterTarget, DiskMode, ProcessWorld, Snapshots};
+use tribunal_world_process::{System, ToolEnv};
 
 use crate::process_world::{BOUND, tribunal};
 

@@ -323,11 +323,6 @@ impl Generator for Watches {
     }
 }
 
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{WatchRequests as Watching, WatchResult as Watched};
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

@@ -101,8 +101,3 @@ fn failure_text(failure: Failure) -> String {
         Failure::Indefinite { text, .. } => text,
     }
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{WatchRequests as Watching, WatchResult as Watched};

@@ -121,7 +121,7 @@ pub fn schedule(
         false => plan.kinds.iter().map(|_| 1).sum(),
     };
     plan.interval = Some(interval.saturating_mul(2).min(time_limit.saturating_sub(QUIET) / turns));
-    let mut schedule = tribunal_nemesis::draw(&plan);
+    let mut schedule = tribunal_nemesis::draw(&plan, &[]);
     // The nemesis numbers nodes from n1.
     let rename = |node: &mut NodeId| *node = nodes[usize::from(node.0) - 1];
     for step in &mut schedule.steps {

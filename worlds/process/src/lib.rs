@@ -44,11 +44,3 @@ pub use support::supervisor;
 pub use support::{addresses, children, embedded, env, error, helper};
 pub use system::{Builtin, DiskMode, Etcd, Snapshots, System, SystemFile, sha256_file};
 pub use tribunal_disk as disk;
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use {
-    clients::messages::Troubles, hosts::link::Blocked, hosts::link::Terms, support::children::Ending,
-    support::children::Surroundings,
-};

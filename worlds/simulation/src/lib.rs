@@ -41,7 +41,7 @@ use tribunal_history::crash::NodeExit;
 use tribunal_history::{Environment, MemberId, NodeId};
 use tribunal_simulation::{Host, Recorded, SimEnv, World as Simulator};
 use tribunal_store::consensus::{Identity, MAY_ARRIVE_TWICE, NodeSettings, Peer, QUOTA_BYTES, member_id};
-use tribunal_store::defect::{Defects, TimingDefect};
+use tribunal_store::defect::Defects;
 use tribunal_store::wal;
 
 pub use audit::{Audit, Audited};
@@ -146,13 +146,8 @@ pub struct SimulationWorld {
 }
 
 impl SimulationWorld {
-    /// Boots the nodes; they have not run yet. `recorder` is notified of node states and leaders.
-    pub fn boot(simulator: &Simulator, cluster: &SimulatedCluster, recorder: Arc<dyn ClusterRecorder>) -> Self {
-        Self::boot_heard(simulator, cluster, recorder, None)
-    }
-
-    /// Like [`SimulationWorld::boot`], with a callback for all events of the nodes.
-    pub fn boot_heard(
+    /// Boots the nodes; they have not run yet. `recorder` is notified of node states and leaders, and `also` of all events.
+    pub fn boot(
         simulator: &Simulator,
         cluster: &SimulatedCluster,
         recorder: Arc<dyn ClusterRecorder>,
@@ -203,11 +198,6 @@ impl SimulationWorld {
             operator,
             operations: Arc::default(),
         }
-    }
-
-    /// Plants a defect that [`SimulatedCluster::defects`] cannot hold. Call it before the nodes run.
-    pub fn plant_timing_defect(&self, defect: Option<TimingDefect>) {
-        self.lifecycles.plant_timing_defect(defect);
     }
 
     /// Waits until all nodes serve requests and one of them leads.

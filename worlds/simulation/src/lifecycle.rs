@@ -17,7 +17,6 @@ use tribunal_history::evidence::{Role, SnapshotOrigin};
 use tribunal_history::{Evidence, Incarnation, NodeId, NodeState, Term};
 use tribunal_simulation::{Crash, DiskImage, Host, Recorded, World as Simulator};
 use tribunal_store::consensus::{NodeSettings, REMOVED};
-use tribunal_store::defect::TimingDefect;
 
 use super::program;
 use tribunal_world::ClusterRecorder;
@@ -34,8 +33,6 @@ struct State {
     nodes: BTreeMap<NodeId, Lifecycle>,
     /// The settings for each node's next start.
     settings: BTreeMap<NodeId, NodeSettings>,
-    /// The timing defect of every node that starts.
-    timing_defect: Option<TimingDefect>,
     /// Members that are being removed.
     leaving: BTreeSet<NodeId>,
     /// Nodes whose directory was modified by a fault, until they start from it.
@@ -121,15 +118,6 @@ impl Lifecycles {
             let settings = settings.unwrap_or_else(|| unreachable!("{node} was given settings before its first start"));
             program::run_incarnation(env, node, settings, Arc::clone(&lifecycles))
         });
-    }
-
-    /// Plants a timing defect in every node that has not run yet.
-    pub(super) fn plant_timing_defect(&self, defect: Option<TimingDefect>) {
-        self.lock().timing_defect = defect;
-    }
-
-    pub(super) fn timing_defect(&self) -> Option<TimingDefect> {
-        self.lock().timing_defect
     }
 
     /// Sets the quota of every node from its next start on.

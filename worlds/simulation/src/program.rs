@@ -17,7 +17,7 @@ use super::wire::{self, Request};
 /// Runs one incarnation of a node. Its end is reported to `lifecycles`, unless it crashes.
 pub(super) async fn run_incarnation(env: SimEnv, node: NodeId, settings: NodeSettings, lifecycles: Arc<Lifecycles>) {
     let incarnation = Incarnation(env.incarnation());
-    let member = match Node::start_with_timing_defect(env.clone(), settings, lifecycles.timing_defect()).await {
+    let member = match Node::start(env.clone(), settings).await {
         Ok(member) => member,
         Err(error @ StartError::Folder { .. }) => {
             lifecycles.on_start_refused(node, incarnation, &format!("it failed to start: {error}"));

@@ -198,7 +198,7 @@ fn run(seed: u64) -> usize {
         },
     };
     let simulator = simulation.world();
-    let world = SimulationWorld::boot(&simulator, &cluster, Arc::new(NoRecorder));
+    let world = SimulationWorld::boot(&simulator, &cluster, Arc::new(NoRecorder), None);
     let scenario = Scenario {
         world: &world,
         client: simulator.client(1),

@@ -60,17 +60,11 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Limit on virtual time, far longer than a seed takes.
 const TIME_LIMIT: Duration = Duration::from_secs(1_200);
 
-/// Runs a seed.
+/// Runs a seed, and returns its outcome with the events of the nodes.
 ///
 /// # Errors
 /// Returns a human-readable error if the cluster did not start or the simulation stopped.
-pub fn run(seed: u64, defects: Defects) -> Result<Outcome, String> {
-    run_with_history(seed, defects).map(|(outcome, _)| outcome)
-}
-
-/// Like [`run`], and also returns the events of the nodes.
-#[doc(hidden)]
-pub fn run_with_history(seed: u64, defects: Defects) -> Result<(Outcome, Vec<Event>), String> {
+pub fn run(seed: u64, defects: Defects) -> Result<(Outcome, Vec<Event>), String> {
     let mut simulation = Simulation::new(Settings {
         seed,
         forget_evidence: true,
@@ -97,7 +91,7 @@ pub fn run_with_history(seed: u64, defects: Defects) -> Result<(Outcome, Vec<Eve
     };
     let simulator = simulation.world();
     let history = ScenarioHistory::new(&simulator);
-    let world = SimulationWorld::boot(&simulator, &cluster, history.clone());
+    let world = SimulationWorld::boot(&simulator, &cluster, history.clone(), None);
     let ended = simulation.run_until(TIME_LIMIT, run_scenario(&world, &mut rng));
     let outcome = ended.map_err(|error| error.to_string())??;
     let findings = simulator.findings().0;
@@ -231,10 +225,10 @@ mod tests {
         let mut stopped = 0;
         let mut found = 0;
         for seed in 4..=9 {
-            let sound = run(seed, Defects::new()).expect("runs");
+            let (sound, _) = run(seed, Defects::new()).expect("runs");
             assert!(sound.agrees() && sound.findings.is_empty(), "seed {seed}: {sound:?}");
             stopped += usize::from(!sound.stopped.is_empty());
-            let faulty = run(seed, [Defect::OtherPastKept].into()).expect("runs");
+            let (faulty, _) = run(seed, [Defect::DivergedStateKept].into()).expect("runs");
             found += usize::from(!faulty.agrees() || !faulty.findings.is_empty());
         }
         assert!(stopped > 0 && found > 0, "{stopped} stopped, {found} found");

@@ -21,7 +21,7 @@ use tribunal_env::{Purpose, Stream, seeded};
 use tribunal_history::{Direction, Environment, Event, Fault, LinkEffect, NodeId, Select, Value};
 use tribunal_proto::etcdserverpb::{PutRequest, RangeRequest};
 use tribunal_simulation::{Crash, Delay, DiskSettings, Host, LinkSettings, Settings, Simulation};
-use tribunal_store::defect::{Defects, TimingDefect};
+use tribunal_store::defect::Defects;
 use tribunal_workload::{Access, Call, Client as _, Response};
 use tribunal_world::World as _;
 
@@ -81,40 +81,20 @@ struct ScenarioPlan {
     restarts_leader: bool,
 }
 
-/// Runs a seed.
+/// Runs a seed, and returns its outcome with the events.
 ///
 /// # Errors
 /// Returns a human-readable error if the cluster did not start or the simulation stopped.
-pub fn run(seed: u64, defects: Defects, timing_defect: Option<TimingDefect>) -> Result<Outcome, String> {
-    run_with_history(seed, defects, timing_defect).map(|(outcome, _)| outcome)
-}
-
-/// Like [`run`], and also returns the events.
-#[doc(hidden)]
-pub fn run_with_history(
-    seed: u64,
-    defects: Defects,
-    timing_defect: Option<TimingDefect>,
-) -> Result<(Outcome, Vec<Event>), String> {
+pub fn run(seed: u64, defects: Defects) -> Result<(Outcome, Vec<Event>), String> {
     let stream = Stream {
         purpose: Purpose::Nemesis,
         a: 0,
         b: 0,
     };
-    run_plan(
-        &ScenarioPlan::draw(&mut seeded(seed, 0, stream)),
-        seed,
-        defects,
-        timing_defect,
-    )
+    run_plan(&ScenarioPlan::draw(&mut seeded(seed, 0, stream)), seed, defects)
 }
 
-fn run_plan(
-    plan: &ScenarioPlan,
-    seed: u64,
-    defects: Defects,
-    timing_defect: Option<TimingDefect>,
-) -> Result<(Outcome, Vec<Event>), String> {
+fn run_plan(plan: &ScenarioPlan, seed: u64, defects: Defects) -> Result<(Outcome, Vec<Event>), String> {
     let cluster = SimulatedCluster {
         nodes: plan.nodes,
         spares: 0,
@@ -135,8 +115,7 @@ fn run_plan(
     });
     let simulator = simulation.world();
     let history = ScenarioHistory::new(&simulator);
-    let world = SimulationWorld::boot(&simulator, &cluster, history.clone());
-    world.lifecycles.plant_timing_defect(timing_defect);
+    let world = SimulationWorld::boot(&simulator, &cluster, history.clone(), None);
     let ended = simulation.run_until(TIME_LIMIT, run_scenario(&world, plan, &history));
     let mut outcome = ended.map_err(|error| error.to_string())??;
 
@@ -351,12 +330,14 @@ fn key_name(key: &[u8]) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use tribunal_store::defect::Defect;
+
     use super::*;
 
     #[test]
     fn slow_cluster_makes_progress() {
         for seed in 1..=8 {
-            let outcome = run(seed, Defects::new(), None).expect("runs");
+            let (outcome, _) = run(seed, Defects::new()).expect("runs");
             assert_eq!(outcome.violations, [""; 0], "seed {seed}");
         }
     }
@@ -376,7 +357,7 @@ mod tests {
                 has_short_log: false,
                 restarts_leader: false,
             };
-            let (outcome, _) = run_plan(&plan, 1, Defects::new(), None).expect("runs");
+            let (outcome, _) = run_plan(&plan, 1, Defects::new()).expect("runs");
             assert_eq!(
                 (outcome.violations, outcome.written),
                 (Vec::new(), 5 + 3),
@@ -388,7 +369,7 @@ mod tests {
     #[test]
     fn finds_fixed_append_deadline_defect() {
         let stalls = |seed| {
-            let outcome = run(seed, Defects::new(), Some(TimingDefect::FixedAppendDeadline)).expect("runs");
+            let (outcome, _) = run(seed, [Defect::FixedAppendDeadline].into()).expect("runs");
             outcome.violations.iter().any(|text| text.contains("served no write"))
         };
         assert!((1..=8).any(stalls));
@@ -396,6 +377,6 @@ mod tests {
 
     #[test]
     fn seed_determines_outcome() {
-        assert_eq!(run(3, Defects::new(), None), run(3, Defects::new(), None));
+        assert_eq!(run(3, Defects::new()), run(3, Defects::new()));
     }
 }

@@ -367,14 +367,6 @@ fn ppm_to_probability(ppm: u32) -> f64 {
     f64::from(ppm.min(1_000_000)) / 1e6
 }
 
-// Names from earlier releases.
-
-/// Deprecated alias of [`environment`].
-#[deprecated(note = "use `environment`")]
-pub fn weather(seed: u64) -> Environment {
-    environment(seed)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

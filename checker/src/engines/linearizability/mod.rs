@@ -25,7 +25,6 @@ use crate::spec::Spec;
 pub mod brute;
 pub mod certificate;
 pub(crate) mod chain;
-mod deprecated;
 pub mod elements;
 pub mod greedy;
 pub(crate) mod keys;
@@ -39,8 +38,6 @@ pub mod zones;
 
 pub use crate::spec::entry::{Entry, Partition};
 pub use certificate::{CertificateError, Linearization, verify};
-#[expect(deprecated, reason = "old names go on working")]
-pub use deprecated::{frontier, frontier::Frontier, grown, lists, since, straight, table, table::Table, witness};
 pub use keys::by_key;
 pub use wgl::Wgl;
 

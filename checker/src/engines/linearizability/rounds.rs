@@ -112,16 +112,6 @@ pub enum Engine {
     DepthFirst,
 }
 
-#[expect(non_upper_case_globals, reason = "they were variants")]
-impl Engine {
-    /// The greedy linearization.
-    #[deprecated(note = "it is called `Greedy`")]
-    pub const Straight: Self = Self::Greedy;
-    /// The breadth-first search.
-    #[deprecated(note = "the depth-first search decides what it did")]
-    pub const BreadthFirst: Self = Self::DepthFirst;
-}
-
 impl fmt::Display for Engine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {

@@ -388,11 +388,6 @@ fn inject_stale_reads(window: &mut [Operation], reads: usize) -> Option<()> {
     Some(())
 }
 
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::check as judge;
-
 #[cfg(test)]
 mod tests {
     use super::*;

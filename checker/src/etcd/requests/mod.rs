@@ -617,10 +617,5 @@ fn for_each_kv<'a>(ret: &'a TxnRet, see: &mut dyn FnMut(&'a Kv)) {
     }
 }
 
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::check as judge;
-
 #[cfg(test)]
 mod tests;

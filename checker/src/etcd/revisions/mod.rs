@@ -349,11 +349,6 @@ impl RevisionCheck<'_> {
     }
 }
 
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::check as judge;
-
 #[cfg(test)]
 mod tests {
     use super::*;

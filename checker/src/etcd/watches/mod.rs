@@ -359,8 +359,3 @@ fn describe_operation<'a>(operation: &Operation, watches: impl Iterator<Item = &
     });
     format!("watch {}", each.collect::<Vec<_>>().join("; "))
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::check as judge;

@@ -379,8 +379,3 @@ impl AnomalyPattern {
         Some(case.operations[id].invoked_ns)
     }
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use tribunal_history::time::moment as seconds;

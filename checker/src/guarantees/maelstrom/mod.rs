@@ -21,7 +21,7 @@ use crate::spec::ParseOperation;
 use crate::spec::fields::{describe_with_result, key_in_sentence, operation_key};
 use crate::support::budget::Budget;
 use crate::synthetic::sensitivity::{Caught, Mutation, Sensitivity};
-use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model, with_unchecked_note};
+use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model};
 
 mod counter;
 mod echo;
@@ -348,13 +348,8 @@ fn check_objects<'a, G: Guarantee>(
                 "the final reads of {} have all acknowledged writes",
                 plural(keys - unread, "key")
             );
-            match unread {
-                0 => (outcome, passed),
-                _ => (
-                    outcome,
-                    with_unchecked_note(&passed, &format!("{} without a final read", plural(unread, "key"))),
-                ),
-            }
+            found.unchecked = (unread > 0).then(|| format!("{} without a final read", plural(unread, "key")));
+            (outcome, passed)
         }
         _ => (outcome, format!("{}: {detail}", key_in_sentence(key))),
     })
@@ -366,6 +361,8 @@ pub(crate) struct Violations<'a> {
     /// The first few of each class, with their operations and sentences.
     shown: Vec<(AnomalyClass, Vec<&'a Operation>, String)>,
     counts: BTreeMap<&'static str, usize>,
+    /// The part of the history in which a violation would not have shown.
+    unchecked: Option<String>,
 }
 
 impl<'a> Violations<'a> {
@@ -408,7 +405,7 @@ pub(crate) fn check_guarantee<G: Guarantee>(events: &[Event], options: &Options)
     });
     let has_result = |operation: &&Operation| !operation.output.is_null();
     let counted = HistoryVerdict::from_counts(G::NAME, Consistency::Invariant, &operations);
-    Ok(HistoryVerdict {
+    let mut verdict = HistoryVerdict {
         outcome,
         detail,
         reads: operations.iter().filter(has_result).count(),
@@ -420,7 +417,11 @@ pub(crate) fn check_guarantee<G: Guarantee>(events: &[Event], options: &Options)
             counted.partitions
         },
         ..counted
-    })
+    };
+    if let Some(gap) = found.unchecked.filter(|_| outcome == Outcome::Pass) {
+        verdict.add_gap(&gap);
+    }
+    Ok(verdict)
 }
 
 /// Injects up to `each` lost writes and as many false failures, and counts those that the final reads reveal. Of

@@ -23,7 +23,7 @@ use super::parse::{ObjectKind, RecordedValues, Transactions};
 use super::registers::RegisterObservations;
 use super::versions::{Counterexample, VersionedTransactions, searched_models};
 use super::visibility::VisibilityRelation;
-use crate::consistency::{Consistency, ConsistencyModel};
+use crate::consistency::Consistency;
 use crate::explanations::explain::phrase_if_nonzero;
 use crate::support::budget::Budget;
 use crate::verdict::{self, HistoryVerdict, Options};
@@ -81,7 +81,7 @@ pub(super) struct TransactionCheck<'a, 'p> {
 
 impl<'a> TransactionCheck<'a, '_> {
     /// Checks a basic model.
-    pub(super) fn check_basic_model(&self) -> HistoryVerdict {
+    pub(super) fn check_graph_model(&self) -> HistoryVerdict {
         let model = self.model;
         let options = self.options;
         let mut budget = Budget::new(options.steps, options.time, options.memory_bytes);
@@ -144,7 +144,7 @@ impl<'a> TransactionCheck<'a, '_> {
     }
 
     /// Checks a model that adds rules of visibility to read committed.
-    pub(super) fn check_visibility_model(&self, model: ConsistencyModel) -> HistoryVerdict {
+    pub(super) fn check_visibility_model(&self, model: Consistency) -> HistoryVerdict {
         // These models require repeatable reads. A non-repeatable read is recorded as an internal anomaly that snapshot
         // isolation forbids and read committed allows.
         let forbidden = self.anomalies.forbidden_by(Consistency::SnapshotIsolation);
@@ -176,7 +176,7 @@ impl<'a> TransactionCheck<'a, '_> {
         }
 
         // The model is violated. If read committed is violated too, report that, since it is the stronger statement.
-        let committed = self.check_basic_model();
+        let committed = self.check_graph_model();
         if committed.outcome == Outcome::Fail {
             return committed;
         }

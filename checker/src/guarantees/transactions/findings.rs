@@ -16,7 +16,7 @@ use super::graph::{NO_KEY, kind};
 use super::parse::Step;
 use super::versions::Counterexample;
 use super::visibility::{self, VisibilityViolation, VisibleWrite};
-use crate::consistency::{Consistency, ConsistencyModel};
+use crate::consistency::Consistency;
 use crate::explanations::explain::{Anomaly, capitalize, describe_client, labelled, phrase_if_nonzero};
 
 /// Maximum number of transactions without a legal order that a sentence spells out.
@@ -54,7 +54,7 @@ impl TransactionCheck<'_, '_> {
     }
 
     /// Describes a violation of read atomic or causal consistency.
-    pub(super) fn visibility_finding(&self, violation: &VisibilityViolation, model: ConsistencyModel) -> Finding {
+    pub(super) fn visibility_finding(&self, violation: &VisibilityViolation, model: Consistency) -> Finding {
         let missed = violation.missed.and_then(|missed| self.describe_missed_write(missed));
         self.explain_cycle(&violation.cycle, model, &violation.reasons, missed)
     }
@@ -76,7 +76,7 @@ impl TransactionCheck<'_, '_> {
     fn explain_cycle(
         &self,
         cycle: &Cycle,
-        model: ConsistencyModel,
+        model: Consistency,
         reasons: &[Vec<cycles::CycleEdge>],
         lead: Option<String>,
     ) -> Finding {

@@ -25,7 +25,7 @@
 use tribunal_history::operation::pair_without_values;
 use tribunal_history::{Event, Operation};
 
-use crate::consistency::{Consistency, ConsistencyModel};
+use crate::consistency::Consistency;
 use crate::spec::{MultiRegister, ParseOperation, Recorded as _, fields};
 use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model};
 
@@ -125,8 +125,7 @@ pub fn recognise(events: &[Event]) -> Option<&'static str> {
 fn check_transactions(kind: ObjectKind, events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     let operations = pair_without_values(events)?;
     let model = options.consistency.unwrap_or(Consistency::StrictSerializable);
-    let per_key = [Consistency::SerializableLinearizablePerKey];
-    let models = [&Consistency::OF_TRANSACTIONS[..], &per_key].concat();
+    let models = Vec::from_iter(Consistency::ALL.into_iter().filter(|model| model.is_of_transactions()));
     ensure_supported_model(&models, kind.specification_name(), options)?;
 
     let values = RecordedValues::from_events(events, &operations);
@@ -134,20 +133,6 @@ fn check_transactions(kind: ObjectKind, events: &[Event], options: &Options) -> 
         return per_key::check_each_key(kind, events, (&operations, &values), options);
     }
     check_parsed(kind, events, (&operations, &values), model, options)
-}
-
-/// Checks transactions against a model that is not basic.
-pub(crate) fn check_extended_model(
-    kind: ObjectKind,
-    events: &[Event],
-    model: ConsistencyModel,
-    options: &Options,
-) -> Result<HistoryVerdict, CheckError> {
-    let operations = pair_without_values(events)?;
-    let values = RecordedValues::from_events(events, &operations);
-    let mut recording = PackedTransactions::from_operations(kind, &operations, &values)?;
-    recording.allow_phantoms(model);
-    check_recording(&recording, events, (&operations, &values), model, options)
 }
 
 /// Checks operations as transactions. They may differ from the recorded ones.
@@ -169,15 +154,16 @@ fn check_parsed(
     model: Consistency,
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
-    let recording = PackedTransactions::from_operations(kind, operations, values)?;
-    check_recording(&recording, events, (operations, values), model.into(), options)
+    let mut recording = PackedTransactions::from_operations(kind, operations, values)?;
+    recording.allow_phantoms(model);
+    check_recording(&recording, events, (operations, values), model, options)
 }
 
 fn check_recording(
     recording: &PackedTransactions,
     events: &[Event],
     (operations, values): (&[Operation], &[RecordedValues<'_>]),
-    requested: ConsistencyModel,
+    requested: Consistency,
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
     let parsed = Transactions::new(recording, operations)?;
@@ -192,15 +178,15 @@ fn check_recording(
         nodes: &observations.committed_transactions(operations),
         observations: &observations,
         anomalies: &anomalies,
-        model: requested.nearest(),
+        model: requested.of_graph(),
         options,
     };
 
-    let verdict = match requested {
-        ConsistencyModel::ReadAtomic | ConsistencyModel::StrongSessionReadAtomic | ConsistencyModel::Causal => {
-            check.check_visibility_model(requested)
+    Ok(match requested {
+        Consistency::ReadAtomic | Consistency::StrongSessionReadAtomic | Consistency::Causal => {
+            check.check_visibility_model(requested).for_model(requested)
         }
-        _ => check.check_basic_model(),
-    };
-    Ok(verdict.for_model(requested))
+        Consistency::RepeatableRead => check.check_graph_model().for_model(requested),
+        _ => check.check_graph_model(),
+    })
 }

@@ -15,7 +15,7 @@ use tribunal_history::{Ending, Operation, Value};
 
 use super::nodes::completion_position;
 use super::parse::{ObjectKind, ReadResult, RecordedValues, Step};
-use crate::consistency::ConsistencyModel;
+use crate::consistency::Consistency;
 use crate::engines::linearizability::FastHashMap;
 use crate::spec::{Fields, ParseOperation};
 
@@ -233,8 +233,8 @@ impl PackedTransactions {
 
     /// Removes the reads that a model does not protect. Repeatable read protects the rows that a range returns, but not the
     /// absence of the others.
-    pub fn allow_phantoms(&mut self, model: ConsistencyModel) {
-        if model != ConsistencyModel::RepeatableRead {
+    pub fn allow_phantoms(&mut self, model: Consistency) {
+        if model != Consistency::RepeatableRead {
             return;
         }
 

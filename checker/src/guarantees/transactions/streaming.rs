@@ -7,7 +7,7 @@ use tribunal_history::{Ending, Event, Operation, Outcome, ProcessId, Seq, Value}
 use super::parse::{ObjectKind, Step};
 use super::recording::PackedTransactions;
 use super::{LIST_APPEND, RW_REGISTER, check_recording};
-use crate::consistency::{Consistency, ConsistencyModel};
+use crate::consistency::Consistency;
 use crate::engines::linearizability::FastHashMap;
 use crate::spec::{MultiRegister, Recorded as _};
 use crate::verdict::{CheckError, HistoryVerdict, Options};
@@ -26,7 +26,7 @@ const SAMPLE_OPERATIONS: usize = 1 << 12;
 /// initial values are unknown, so this does not decide every history.
 pub struct LongHistory {
     is_multi_register: bool,
-    model: ConsistencyModel,
+    model: Consistency,
     recording: PackedTransactions,
     /// The operations, without their inputs and outputs.
     operations: Vec<Operation>,
@@ -36,11 +36,11 @@ pub struct LongHistory {
 
 impl LongHistory {
     /// Creates an empty history, or returns `None` if this specification and model need the events.
-    pub fn new(specification: &str, model: Option<ConsistencyModel>) -> Option<Self> {
+    pub fn new(specification: &str, model: Option<Consistency>) -> Option<Self> {
         let kind = match specification {
             LIST_APPEND => ObjectKind::Lists,
             RW_REGISTER => ObjectKind::Registers,
-            MultiRegister::NAME if model.is_none_or(|model| model == Consistency::Linearizable.into()) => {
+            MultiRegister::NAME if model.is_none_or(|model| model == Consistency::Linearizable) => {
                 let is_multi_register = true;
                 return Self::new(RW_REGISTER, None).map(|long| Self {
                     is_multi_register,
@@ -49,8 +49,8 @@ impl LongHistory {
             }
             _ => return None,
         };
-        let model = model.unwrap_or(Consistency::StrictSerializable.into());
-        Consistency::OF_TRANSACTIONS.contains(&model.nearest()).then(|| Self {
+        let model = model.unwrap_or(Consistency::StrictSerializable);
+        Consistency::OF_TRANSACTIONS.contains(&model.of_graph()).then(|| Self {
             is_multi_register: false,
             model,
             recording: PackedTransactions::new(kind),
@@ -159,16 +159,10 @@ impl LongHistory {
             self.recording.forget_initial_reads(&self.operations);
             verdict = check(&self.recording, options).ok().filter(with(Outcome::Fail));
         }
-        Ok(verdict.map(|mut verdict| {
-            for finding in &mut verdict.findings {
-                Consistency::Linearizable.name().clone_into(&mut finding.property);
-            }
-            HistoryVerdict {
-                specification: MultiRegister::NAME.to_owned(),
-                consistency: Consistency::Linearizable,
-                partitions: self.recording.object_count(),
-                ..verdict
-            }
+        Ok(verdict.map(|verdict| HistoryVerdict {
+            specification: MultiRegister::NAME.to_owned(),
+            partitions: self.recording.object_count(),
+            ..verdict.for_model(Consistency::Linearizable)
         }))
     }
 }

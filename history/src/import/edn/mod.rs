@@ -117,12 +117,25 @@ pub(crate) fn quote_string(text: &str) -> String {
 }
 
 /// A position in a file, from 1:1; columns count bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
 pub struct Position {
+    /// The index of the file among those that are merged.
+    pub file: usize,
     /// The line.
     pub line: usize,
     /// The column.
     pub column: usize,
+}
+
+impl Position {
+    /// The beginning of the first file.
+    pub(super) const FIRST: Self = Self::new(1, 1);
+
+    /// Returns a position in the first file.
+    pub const fn new(line: usize, column: usize) -> Self {
+        Self { file: 0, line, column }
+    }
 }
 
 impl fmt::Display for Position {
@@ -194,7 +207,7 @@ enum OpenForm {
 impl<R: BufRead> Reader<R> {
     /// Creates a reader for a file.
     pub fn new(source: R) -> Self {
-        Self::at(source, Position { line: 1, column: 1 })
+        Self::at(source, Position::new(1, 1))
     }
 
     /// Creates a reader for a JSON file: objects one after another, or one array of them.

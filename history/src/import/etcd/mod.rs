@@ -176,7 +176,7 @@ fn report_files(directory: &Path) -> Vec<PathBuf> {
 fn import_error(path: &Path, line: usize, column: usize, what: impl Into<String>) -> ImportError {
     ImportError::Foreign {
         path: path.to_owned(),
-        at: Position { line, column },
+        at: Position::new(line, column),
         what: what.into(),
     }
 }

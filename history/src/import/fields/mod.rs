@@ -10,7 +10,7 @@
 
 mod logs;
 
-use crate::import::place::Place;
+use crate::import::edn::Position;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
@@ -20,7 +20,7 @@ use super::functions::is_builtin_function;
 use super::interpretation::{Ambiguity, MappingEntry};
 use super::mapping::{Mapping, ReadOptions, Section};
 use super::outcome::{OutcomeSignal, SignalSource, known_flag_meaning, known_word_meaning};
-use super::reading::{PlacedError, abbreviate, mapping_entry_name, normalize_json_numbers, row_error};
+use super::reading::{RowError, abbreviate, mapping_entry_name, normalize_json_numbers, row_error};
 use super::vocabulary::{FieldRole, meaning_of, normalize_name};
 use crate::names::UnknownName;
 
@@ -76,7 +76,7 @@ pub(super) struct Field {
 /// The values that an unknown field has in invocations.
 #[derive(Debug)]
 struct IgnoredValues {
-    first: Place,
+    first: Position,
     distinct: BTreeSet<String>,
     has_repeats: bool,
 }
@@ -136,11 +136,11 @@ impl RowCells {
 }
 
 /// Reads a cell that marks its row.
-fn parse_marker_cell(at: Place, field: &str, value: &Edn) -> Result<bool, PlacedError> {
+fn parse_marker_cell(at: Position, field: &str, value: &Edn) -> Result<bool, RowError> {
     match mapping_entry_name(value).to_lowercase().as_str() {
         "true" | "t" | "yes" | "y" | "1" | "final" => Ok(true),
         "false" | "f" | "no" | "n" | "0" | "" => Ok(false),
-        _ => Err(PlacedError {
+        _ => Err(RowError {
             at,
             what: format!("the field {field:?} marks final reads, so it must be true, false or empty"),
         }),
@@ -180,10 +180,10 @@ impl FieldTable {
     /// Sorts the fields of a row by their roles.
     pub fn cells_by_role(
         &mut self,
-        at: Place,
+        at: Position,
         pairs: Vec<(Edn, Edn)>,
         options: &ReadOptions,
-    ) -> Result<RowCells, PlacedError> {
+    ) -> Result<RowCells, RowError> {
         let is_json = pairs.iter().any(|(name, _)| matches!(name, Edn::Text(_)));
         self.newly_used.clear();
         let mut row = std::mem::take(&mut self.row);
@@ -396,11 +396,11 @@ impl FieldTable {
     /// Puts the value of a field into the cell of its role.
     fn assign_to_role(
         &mut self,
-        at: Place,
+        at: Position,
         cells: &mut RowCells,
         (id, role): (FieldId, Option<FieldRole>),
         value: Edn,
-    ) -> Result<(), PlacedError> {
+    ) -> Result<(), RowError> {
         let field = &self[id];
         let may_be_list = !cells.is_log
             && !field.is_jepsen
@@ -503,7 +503,7 @@ impl FieldTable {
         cells: &mut RowCells,
         (id, role): (FieldId, FieldRole),
         value: Edn,
-    ) -> Result<(), PlacedError> {
+    ) -> Result<(), RowError> {
         let slot = &mut cells.slots[role as usize];
         let Some(other) = slot.take() else {
             *slot = Some((id, value));
@@ -532,11 +532,11 @@ impl FieldTable {
     /// Assigns a field with the name of a time, which need not be one: `call` may be a function, and `return` an output.
     fn assign_time(
         &mut self,
-        at: Place,
+        at: Position,
         cells: &mut RowCells,
         (id, role): (FieldId, FieldRole),
         value: Edn,
-    ) -> Result<(), PlacedError> {
+    ) -> Result<(), RowError> {
         let field = &self[id];
         let looks_like_date =
             matches!(&value, Edn::Text(text) if text.trim_start().starts_with(|char: char| char.is_ascii_digit()));
@@ -592,7 +592,7 @@ impl FieldTable {
     }
 
     /// Records the value of an unknown field in a client's row.
-    pub fn record_ignored_value(&mut self, at: Place, id: FieldId, value: &Edn, is_invocation: bool) {
+    pub fn record_ignored_value(&mut self, at: Position, id: FieldId, value: &Edn, is_invocation: bool) {
         let values = self.fields[id].ignored.get_or_insert_with(|| IgnoredValues {
             first: at,
             distinct: BTreeSet::new(),
@@ -636,7 +636,7 @@ impl FieldTable {
                 let is_ignored =
                     field.used_as == Some(FieldRole::Ignore) || field.used_as.is_none() && field.ignored.is_some();
                 is_ignored.then(|| Ambiguity {
-                    at: field.ignored.as_ref().map_or(Place::FIRST, |values| values.first),
+                    at: field.ignored.as_ref().map_or(Position::FIRST, |values| values.first),
                     section: Section::Fields,
                     name: field.path.clone(),
                     guess: Some(FieldRole::Ignore.name()),
@@ -698,7 +698,7 @@ impl FieldTable {
 
     /// Returns an error if the mapping seems to misspell a field. It may name others that this file does not have, such
     /// as an error field in a run without errors.
-    pub fn check_spelling(&self, mapping: &Mapping) -> Result<(), PlacedError> {
+    pub fn check_spelling(&self, mapping: &Mapping) -> Result<(), RowError> {
         let is_missing = |name: &&str| !self.has_field(name);
         for name in mapping.names(Section::Fields).filter(is_missing) {
             let unstated = self
@@ -707,7 +707,7 @@ impl FieldTable {
                 .filter(|field| !field.is_stated && !field.has_stated_children);
             let unknown = UnknownName::new("field", name, unstated.map(|field| &field.path));
             if unknown.suggestion().is_some() {
-                return row_error(Place::FIRST, format!("the mapping has the {unknown}"));
+                return row_error(Position::FIRST, format!("the mapping has the {unknown}"));
             }
         }
         Ok(())

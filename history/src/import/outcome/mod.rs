@@ -8,7 +8,7 @@
 mod combined;
 mod words;
 
-use crate::import::place::Place;
+use crate::import::edn::Position;
 use std::collections::BTreeSet;
 
 use self::combined::CombinedOutcome;
@@ -209,7 +209,7 @@ struct OutcomeCase {
     decisive: Option<usize>,
     /// The meaning of the signals together, which overrides the decisive one.
     combined: Option<CombinedOutcome>,
-    first: Place,
+    first: Position,
     count: usize,
     /// True if such an operation returned nothing, or a zero value.
     has_empty_output: bool,
@@ -260,7 +260,7 @@ impl OutcomeTable {
     /// Returns the outcome of an operation with these signals.
     pub fn resolve(
         &mut self,
-        at: Place,
+        at: Position,
         (function, has_empty_output): (&Function, bool),
         signals: Vec<OutcomeSignal>,
         fields: &FieldTable,
@@ -471,7 +471,7 @@ impl OutcomeTable {
     }
 
     /// Returns the flags that occurred, each with its position and true if it may affect an outcome.
-    pub fn seen_flag_fields(&self, fields: &FieldTable) -> Vec<(FieldId, Place, bool)> {
+    pub fn seen_flag_fields(&self, fields: &FieldTable) -> Vec<(FieldId, Position, bool)> {
         let mut flags = Vec::new();
         for case in &self.cases {
             for (signal, weighted) in case.signals.iter().zip(&case.meanings) {
@@ -569,7 +569,7 @@ impl OutcomeTable {
 
 impl OutcomeCase {
     fn new(
-        first: Place,
+        first: Position,
         function: &Function,
         signals: Vec<OutcomeSignal>,
         fields: &FieldTable,

@@ -4,19 +4,19 @@
 
 use std::collections::BTreeSet;
 
-use super::PlacedError;
+use super::RowError;
 use super::rows::{ProcessKey, RowHeader, Rows};
 
 /// The number of clients that a history is assumed to have had, even if fewer appear in it.
 const CLIENTS_USUAL: usize = 10;
 
 /// Returns true if sorted rows are an excerpt. If that is a guess, also returns the row that causes the doubt.
-pub(super) fn infer_excerpt(rows: &Rows) -> (bool, Option<PlacedError>) {
+pub(super) fn infer_excerpt(rows: &Rows) -> (bool, Option<RowError>) {
     let Some(first) = rows.client_rows().next() else {
         return (false, None);
     };
     let doubt = |head: &RowHeader, what: &str| {
-        Some(PlacedError {
+        Some(RowError {
             at: rows.unpack_row(head).at,
             what: what.to_owned(),
         })

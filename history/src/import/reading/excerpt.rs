@@ -14,11 +14,11 @@
 //! The initial state of a counter or of an append-only string is a part of everything that is read later. Such an
 //! excerpt is rejected.
 
-use crate::import::place::Place;
+use crate::import::edn::Position;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::clients::ClientNumbering;
-use super::{PlacedError, row_error};
+use super::{RowError, row_error};
 use crate::event::{Completion, Event, Invocation};
 use crate::fields::Fields;
 use crate::id::{NodeId, ProcessId, Seq};
@@ -37,7 +37,7 @@ pub(super) struct PriorState {
     steps: BTreeMap<bool, (String, Value)>,
     /// True if a number was read alone, not as one of several values.
     has_numbers: bool,
-    first: Option<(Place, u64)>,
+    first: Option<(Position, u64)>,
 }
 
 /// An object: its key, and true if transactions use it.
@@ -131,7 +131,7 @@ fn is_read(step: &Value) -> bool {
 
 impl PriorState {
     /// Takes an event of the excerpt into account.
-    pub fn record_event(&mut self, event: &Event, at: Place) {
+    pub fn record_event(&mut self, event: &Event, at: Position) {
         self.first.get_or_insert((at, event.time_ns()));
         match event {
             Event::Invoke(invocation) => {
@@ -218,7 +218,7 @@ impl PriorState {
         self,
         is_whole: bool,
         clients: &mut ClientNumbering,
-    ) -> Result<Vec<(Event, Place)>, PlacedError> {
+    ) -> Result<Vec<(Event, Position)>, RowError> {
         let Some((at, time_ns)) = self.first else {
             return Ok(Vec::new());
         };

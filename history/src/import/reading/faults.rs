@@ -4,7 +4,7 @@
 //! until something ends it: `:stop` ends `:start`, `:stop-partition` ends `:start-partition`, `:start` ends `:kill`,
 //! `:resume` ends `:pause`, and so on. A fault that nothing can end is over as soon as it is applied.
 
-use super::{PlacedRow, abbreviate};
+use super::{Row, abbreviate};
 use crate::event::{Ending, Event, NemesisAction, NemesisEvent};
 use crate::fault::{Fault, FaultKind};
 use crate::id::{NodeId, Seq};
@@ -44,7 +44,7 @@ struct PendingAction {
 
 impl NemesisState {
     /// Returns the events of a row, numbered from `seq` on.
-    pub fn row_to_events(&mut self, row: PlacedRow, seq: Seq, time_ns: u64) -> Vec<Event> {
+    pub fn row_to_events(&mut self, row: Row, seq: Seq, time_ns: u64) -> Vec<Event> {
         let mut events = Vec::new();
         let mut add = |step: u32, name: &str, action, nodes, detail: &str| {
             events.push(Event::Nemesis(NemesisEvent {
@@ -149,7 +149,7 @@ fn can_be_ended(name: &str) -> bool {
 }
 
 /// Returns the nodes that a value lists, or that are the keys of a map of actions.
-fn listed_nodes(row: &PlacedRow) -> Vec<NodeId> {
+fn listed_nodes(row: &Row) -> Vec<NodeId> {
     use super::super::edn::Edn;
     let named = |name: &Edn| match name {
         Edn::Text(name) | Edn::Keyword(name) => name.parse().ok(),

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::clients::ClientNumbering;
 use super::rows::{ProcessKey, RowHeader, Rows};
-use super::{PlacedError, row_error};
+use super::{RowError, row_error};
 use crate::event::Ending;
 
 /// Bits for the index of a row. More rows would not fit into memory.
@@ -42,7 +42,7 @@ enum OrderWithinTick {
 }
 
 /// Sorts the rows, and assigns them to processes.
-pub(super) fn sort_and_assign_processes(rows: &mut Rows, clients: &mut ClientNumbering) -> Result<(), PlacedError> {
+pub(super) fn sort_and_assign_processes(rows: &mut Rows, clients: &mut ClientNumbering) -> Result<(), RowError> {
     let mut sessions = Vec::new();
     for (client, intervals) in intervals_by_client(rows)? {
         match client {
@@ -103,7 +103,7 @@ pub(super) fn sort_and_assign_processes(rows: &mut Rows, clients: &mut ClientNum
 }
 
 /// Returns the operations of each client, in the order of their indexes or else of the file.
-fn intervals_by_client(rows: &Rows) -> Result<BTreeMap<ProcessKey, Vec<Interval>>, PlacedError> {
+fn intervals_by_client(rows: &Rows) -> Result<BTreeMap<ProcessKey, Vec<Interval>>, RowError> {
     let mut by_client: BTreeMap<ProcessKey, Vec<Interval>> = BTreeMap::new();
     for (row, head) in rows.heads.iter().enumerate() {
         if head.ending.is_some() || head.who == ProcessKey::Nemesis {

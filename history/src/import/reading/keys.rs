@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use super::super::edn::Edn;
 use super::rows::{ProcessKey, Rows};
 use super::values::{is_transaction, is_write, needs_input};
-use super::{PlacedError, PlacedRow, Who, abbreviate, row_error};
+use super::{Row, RowError, Who, abbreviate, row_error};
 use crate::event::Ending;
 use crate::text::plural;
 
@@ -27,7 +27,7 @@ pub(super) enum KeyValuePairEvidence {
 }
 
 impl KeyValuePairEvidence {
-    pub fn from_row(row: &PlacedRow) -> Self {
+    pub fn from_row(row: &Row) -> Self {
         match row.key {
             Some(_) => Self::No,
             None => Self::from_value(&row.function, &row.value),
@@ -56,7 +56,7 @@ impl KeyValuePairEvidence {
 }
 
 /// Returns true if an invocation names its object.
-pub(in super::super) fn has_key(row: &PlacedRow) -> bool {
+pub(in super::super) fn has_key(row: &Row) -> bool {
     row.key.is_some()
         || is_transaction(&row.value)
         || KeyValuePairEvidence::from_row(row) == KeyValuePairEvidence::Certain
@@ -121,7 +121,7 @@ impl KeyExtractor {
     }
 
     /// Returns the row with its key separated from its value; `None` if it is left out.
-    pub fn extract_key(&mut self, index: usize, mut row: PlacedRow) -> Result<Option<PlacedRow>, PlacedError> {
+    pub fn extract_key(&mut self, index: usize, mut row: Row) -> Result<Option<Row>, RowError> {
         if self.lacks_members && row.who != Who::Nemesis {
             return self.extract_key_from_field(index, row);
         }
@@ -177,7 +177,7 @@ impl KeyExtractor {
     }
 
     /// Like [`extract_key`](Self::extract_key), where other operations have their key in a member.
-    fn extract_key_from_field(&mut self, index: usize, row: PlacedRow) -> Result<Option<PlacedRow>, PlacedError> {
+    fn extract_key_from_field(&mut self, index: usize, row: Row) -> Result<Option<Row>, RowError> {
         if row.ending.is_some() {
             return Ok(self.open.remove(&row.who).is_none().then_some(row));
         }

@@ -19,8 +19,6 @@ use std::io;
 use super::edn::{Edn, Position};
 use super::interpretation::Interpretation;
 use super::mapping::ReadOptions;
-use super::place::Place;
-pub(super) use super::place::{PlacedError, PlacedRow};
 use crate::event::{Ending, Event, Invocation};
 use crate::id::{NodeId, Seq};
 use crate::value::Value;
@@ -79,10 +77,9 @@ pub struct Row {
     pub node: Option<NodeId>,
     /// `:error`, as written.
     pub error: Option<String>,
+    /// True for a successful compare-and-set that found another value.
+    pub is_mismatch: bool,
 }
-
-/// The [`Row::error`] of a successful compare-and-set that found another value. The released struct cannot gain a field.
-pub(super) const MISMATCH: &str = "tribunal/mismatch";
 
 /// An invalid row.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -94,8 +91,8 @@ pub struct RowError {
     pub what: String,
 }
 
-pub(super) fn row_error<T>(at: Place, what: impl Into<String>) -> Result<T, PlacedError> {
-    Err(PlacedError { at, what: what.into() })
+pub(super) fn row_error<T>(at: Position, what: impl Into<String>) -> Result<T, RowError> {
+    Err(RowError { at, what: what.into() })
 }
 
 /// A history read from rows.
@@ -112,16 +109,16 @@ pub struct Reading {
 /// Reads the rows of a history by the rules above.
 pub fn read(rows: Vec<Row>) -> Result<Reading, RowError> {
     let mut packed = Rows::default();
-    rows.into_iter().for_each(|row| packed.push(&row.into()));
+    rows.into_iter().for_each(|row| packed.push(&row));
     let mut reading = Reading::default();
     let mut metadata = ImportMetadata::default();
     for_each_event(
         packed,
         &ReadOptions::default(),
         &mut metadata,
-        &mut |event, at: Place| {
+        &mut |event, at: Position| {
             reading.events.push(event);
-            reading.positions.push(at.position());
+            reading.positions.push(at);
             Ok(())
         },
     )?;
@@ -131,10 +128,10 @@ pub fn read(rows: Vec<Row>) -> Result<Reading, RowError> {
 
 /// Receives each event with the position of its row, and may reject it with a reason.
 pub(super) trait EventSink {
-    fn put(&mut self, event: Event, at: Place) -> io::Result<()>;
+    fn put(&mut self, event: Event, at: Position) -> io::Result<()>;
 
     /// Receives an invocation or a successful completion that still lacks its `value`.
-    fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Place) -> io::Result<()> {
+    fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Position) -> io::Result<()> {
         self.put(with_transaction(event, value), at)
     }
 
@@ -143,7 +140,7 @@ pub(super) trait EventSink {
         &mut self,
         call: InvocationView<'_>,
         fields: &[(&str, ValueView<'_>)],
-        at: Place,
+        at: Position,
     ) -> io::Result<()> {
         let input = fields.iter().map(|(name, value)| (*name, value.to_value()));
         let invocation = Invocation {
@@ -162,8 +159,8 @@ pub(super) trait EventSink {
     }
 }
 
-impl<F: FnMut(Event, Place) -> io::Result<()>> EventSink for F {
-    fn put(&mut self, event: Event, at: Place) -> io::Result<()> {
+impl<F: FnMut(Event, Position) -> io::Result<()>> EventSink for F {
+    fn put(&mut self, event: Event, at: Position) -> io::Result<()> {
         self(event, at)
     }
 }
@@ -185,8 +182,6 @@ pub(super) struct ImportMetadata {
     pub notes: Vec<String>,
     /// Processes that are not in the file, each with the client that continued as it.
     pub origins: BTreeMap<u32, u32>,
-    /// True if the file only records the order within each session.
-    pub is_sessions: bool,
     /// True if an operation does not name its client.
     pub lacks_clients: bool,
     /// See [`ClientNumbering::has_ties`].
@@ -198,7 +193,7 @@ pub(super) struct ImportMetadata {
     /// True if an excerpt was requested, but no row is missing: only the initial state is unknown.
     pub lacks_only_initial_state: bool,
     /// The row that makes `is_excerpt` a guess, with the reason.
-    pub doubt_about_beginning: Option<(Place, RowError)>,
+    pub doubt_about_beginning: Option<RowError>,
     /// True for a report of etcd's robustness tests that may have watches.
     pub has_watches: bool,
     /// The mapping that was applied; `None` if the format has a fixed meaning.
@@ -211,7 +206,7 @@ pub(super) fn for_each_event(
     options: &ReadOptions,
     metadata: &mut ImportMetadata,
     each: &mut dyn EventSink,
-) -> Result<(), PlacedError> {
+) -> Result<(), RowError> {
     let mut clients = clients::assign_client_numbers(&mut rows);
     metadata.lacks_clients = rows.heads.iter().any(|head| head.who == rows::ProcessKey::Anonymous);
     order::sort_rows(&mut rows, &mut clients)?;
@@ -221,10 +216,7 @@ pub(super) fn for_each_event(
         .flatten();
     (metadata.is_excerpt, metadata.doubt_about_beginning) = match options.is_excerpt {
         Some(is_excerpt) => (is_excerpt, None),
-        None => {
-            let (is_excerpt, doubt) = beginning::infer_excerpt(&rows);
-            (is_excerpt, doubt.map(|doubt| (doubt.at, doubt.into())))
-        }
+        None => beginning::infer_excerpt(&rows),
     };
     metadata.lacks_only_initial_state = options.is_excerpt == Some(true)
         && !options.is_for_model
@@ -252,7 +244,7 @@ pub(super) fn for_each_event(
             &mut look,
         )?;
         for (event, at) in earlier.prior_write_events(metadata.lacks_only_initial_state, &mut clients)? {
-            each.put(event, at).map_err(|error| PlacedError {
+            each.put(event, at).map_err(|error| RowError {
                 at,
                 what: error.to_string(),
             })?;

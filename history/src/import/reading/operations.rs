@@ -11,7 +11,7 @@
 //!
 //! An indeterminate operation may still be running, so its client continues its session as another process.
 
-use crate::import::place::Place;
+use crate::import::edn::Position;
 use std::collections::BTreeMap;
 
 use super::super::clock::TimeNotation;
@@ -22,7 +22,7 @@ use super::plain::PlainEvents;
 use super::rows::{ProcessKey, RowHeader, Rows};
 use super::signatures::FunctionSignatures;
 use super::values::{OpenOperation, empty_as_nil, invocation_value, is_transaction, operation_input, operation_output};
-use super::{EventSink, ImportMetadata, PlacedError, PlacedRow, Who, faults, row_error, value_of, with_transaction};
+use super::{EventSink, ImportMetadata, Row, RowError, Who, faults, row_error, value_of, with_transaction};
 use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, Phase, PhaseEvent, completion_event};
 use crate::fields::Fields;
 use crate::id::{NodeId, ProcessId, Seq};
@@ -35,7 +35,7 @@ pub(super) fn add_missing_invocations(
     rows: &mut Rows,
     clients: &mut ClientNumbering,
     is_for_model: bool,
-) -> Result<(), PlacedError> {
+) -> Result<(), RowError> {
     let is_transaction = |head: &RowHeader| is_transaction(&rows.value(head));
     let has_ends_only = rows.client_rows().all(|head| head.ending.is_some());
     let anonymous = || rows.client_rows().filter(|head| head.who == ProcessKey::Anonymous);
@@ -80,7 +80,7 @@ pub(super) fn add_missing_invocations(
     let mut beginning = |index: usize, is_later: bool| {
         let row = rows.unpack_row(&heads[index]);
         let has_one_value = is_for_model && !super::is_transaction(&row.value);
-        let mut head = rows.pack(&PlacedRow {
+        let mut head = rows.pack(&Row {
             ending: None,
             value: if has_one_value {
                 row.value.clone()
@@ -88,6 +88,7 @@ pub(super) fn add_missing_invocations(
                 invocation_value(&row)
             },
             error: None,
+            is_mismatch: false,
             ..row
         });
         // One that began before everything else cannot mark the start of the final reads.
@@ -143,7 +144,7 @@ pub(super) fn pair_rows(
     keys: &mut KeyExtractor,
     seq: Seq,
     each: &mut dyn EventSink,
-) -> Result<(), PlacedError> {
+) -> Result<(), RowError> {
     let mut pairing = PairingState {
         times: TimeConverter::from_times(rows.client_rows().map(RowHeader::time_ns)),
         processes: ClientProcesses::default(),
@@ -181,7 +182,7 @@ pub(super) fn pair_rows(
             let time_ns = pairing.time_of(&row);
             pairing.seq.0 += 1;
             each.put(Event::Phase(PhaseEvent { seq, time_ns, phase }), at)
-                .map_err(|error| PlacedError {
+                .map_err(|error| RowError {
                     at,
                     what: error.to_string(),
                 })?;
@@ -202,7 +203,7 @@ pub(super) fn pair_rows(
                 (None, Some(session)) => each.put(with_session(event, *session), at),
                 (None, None) => each.put(event, at),
             };
-            put.map_err(|error| PlacedError {
+            put.map_err(|error| RowError {
                 at,
                 what: error.to_string(),
             })?;
@@ -255,11 +256,11 @@ struct PairingState<'a> {
 
 impl PairingState<'_> {
     /// Returns the time of the next event, or the label in its place.
-    fn time_of(&mut self, row: &PlacedRow) -> u64 {
+    fn time_of(&mut self, row: &Row) -> u64 {
         self.time_at(row.at, row.time_ns)
     }
 
-    fn time_at(&mut self, at: Place, time_ns: Option<i64>) -> u64 {
+    fn time_at(&mut self, at: Position, time_ns: Option<i64>) -> u64 {
         let time_ns = self.times.row_time_ns(time_ns, self.seq);
         match self.form.label {
             None => time_ns,
@@ -277,7 +278,7 @@ impl PairingState<'_> {
         head: &RowHeader,
         plain: &PlainEvents,
         each: &mut dyn EventSink,
-    ) -> Result<bool, PlacedError> {
+    ) -> Result<bool, RowError> {
         let ProcessKey::Number(client) = head.who else {
             return Ok(false);
         };
@@ -299,14 +300,14 @@ impl PairingState<'_> {
             (moment, ProcessId(client)),
             each,
         );
-        put.map(|()| true).map_err(|error| PlacedError {
+        put.map(|()| true).map_err(|error| RowError {
             at: row.at,
             what: error.to_string(),
         })
     }
 
     /// Appends the events of a row: one, unless it belongs to the nemesis.
-    fn append_row_events(&mut self, row: PlacedRow, events: &mut Vec<Event>) -> Result<(), PlacedError> {
+    fn append_row_events(&mut self, row: Row, events: &mut Vec<Event>) -> Result<(), RowError> {
         let seq = self.seq;
         let time_ns = self.time_of(&row);
         let Who::Number(client) = row.who else {

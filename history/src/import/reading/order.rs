@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use super::clients::ClientNumbering;
 use super::rows::{ProcessKey, RowHeader, Rows};
-use super::{PlacedError, intervals, request_ids, row_error};
+use super::{RowError, intervals, request_ids, row_error};
 
 /// Largest contradiction that results from taking an index and a time one after the other.
 const JITTER_NS: i64 = 10_000_000;
@@ -32,7 +32,7 @@ pub(in super::super) struct TimedRow<'a> {
 }
 
 /// Sorts the rows.
-pub(super) fn sort_rows(rows: &mut Rows, clients: &mut ClientNumbering) -> Result<(), PlacedError> {
+pub(super) fn sort_rows(rows: &mut Rows, clients: &mut ClientNumbering) -> Result<(), RowError> {
     rows.unify_time_units();
     require_shared_clock(rows)?;
     if rows.is_whole {
@@ -93,7 +93,7 @@ fn apply_permutation(rows: &mut Rows, order: Option<Vec<u32>>) {
 }
 
 /// Returns an error if merged files lack times, or if their times obviously come from different clocks.
-fn require_shared_clock(rows: &Rows) -> Result<(), PlacedError> {
+fn require_shared_clock(rows: &Rows) -> Result<(), RowError> {
     /// The same date in two units differs by a factor of about a thousand.
     const RATIO_MAX: i128 = 500;
     /// The longest plausible pause before a file, as a multiple of the time that the file covers.
@@ -129,7 +129,7 @@ fn require_shared_clock(rows: &Rows) -> Result<(), PlacedError> {
 }
 
 /// Moves an invocation before the completions that came later by `:time`, though earlier by `:index`.
-fn reconcile_index_and_time(rows: &mut Rows) -> Result<(), PlacedError> {
+fn reconcile_index_and_time(rows: &mut Rows) -> Result<(), RowError> {
     // Completions that are later than all before them: position and time.
     let mut ends: Vec<(usize, i64)> = Vec::new();
     // The last completion of each client, before which its next operation cannot begin.

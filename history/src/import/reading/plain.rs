@@ -4,9 +4,9 @@
 use std::io;
 
 use super::super::edn::Edn;
+use super::EventSink;
 use super::rows::PlainRow;
 use super::values::value_to_name;
-use super::{EventSink, MISMATCH};
 use crate::event::{Cause, CauseCode, Completion, Ending, completion_event};
 use crate::id::{ProcessId, Seq};
 use crate::value::{Value, reads_as_another};
@@ -47,7 +47,7 @@ impl PlainEvents {
             } else if is_read {
                 completion.output = value.to_value();
             } else if function == "cas" {
-                completion.output = self.swapped[usize::from(row.error != Some(MISMATCH))].clone();
+                completion.output = self.swapped[usize::from(!row.is_mismatch)].clone();
             }
             return each.put(completion_event(ending, completion), row.at);
         }

@@ -2,9 +2,9 @@
 //!
 //! The meaning of a row may depend on any other, so all are held until they are paired. The data that determines their
 //! order is in a [`RowHeader`]; the rest is serialized, since plain values would take ten times the memory, and becomes a
-//! [`PlacedRow`] again when it is needed.
+//! [`Row`] again when it is needed.
 
-use crate::import::place::Place;
+use crate::import::edn::Position;
 use std::collections::BTreeMap;
 
 use super::super::clock::{RecordedTime, TimeNotation};
@@ -13,7 +13,7 @@ use super::super::row::ParsedRow;
 use super::super::row_scanner::ScannedRow;
 use super::keys::KeyValuePairEvidence;
 use super::packed::{PackedTransaction, StepNames};
-use super::{PlacedRow, Who, packed};
+use super::{Row, Who, packed};
 use crate::binary::bytes::{Cursor, put_two_bytes, put_varint};
 use crate::event::Ending;
 use crate::id::NodeId;
@@ -69,11 +69,12 @@ pub(super) struct RowHeader {
 
 /// The content of a [plain](RowHeader::is_plain) row.
 pub(super) struct PlainRow<'a> {
-    pub at: Place,
+    pub at: Position,
     /// The expected value if the function has one, and the value.
     pub values: [ValueView<'a>; 2],
     pub key: Option<ValueView<'a>>,
     pub error: Option<&'a str>,
+    pub is_mismatch: bool,
 }
 
 /// A [`Who`] with a number in place of the name.
@@ -85,6 +86,10 @@ pub(super) enum ProcessKey {
     Anonymous,
     Nemesis,
 }
+
+/// The flags in the packed data of a row.
+const HAS_ERROR: usize = 1;
+const IS_MISMATCH: usize = 2;
 
 /// Stands for a missing index or time.
 const NONE: i64 = i64::MIN;
@@ -129,7 +134,7 @@ impl Interner {
 
 impl Rows {
     /// Appends a row.
-    pub fn push(&mut self, row: &PlacedRow) {
+    pub fn push(&mut self, row: &Row) {
         let head = self.pack(row);
         self.heads.push(head);
     }
@@ -171,19 +176,20 @@ impl Rows {
     /// Returns the content of a [plain](RowHeader::is_plain) row, without copying it.
     pub(super) fn unpack_plain(&self, head: &RowHeader) -> PlainRow<'_> {
         let mut cursor = Cursor::new(&self.rest[head.rest..]);
-        let [line, column, file, _, has_error] = [(); 5].map(|()| cursor.read_varint() as usize);
+        let [line, column, file, _, flags] = [(); 5].map(|()| cursor.read_varint() as usize);
         let values = packed::view_simple_values(&mut cursor);
         let mut next = |is_there: bool| is_there.then(|| packed::view_simple_values(&mut cursor)[1]);
         PlainRow {
-            at: Place { file, line, column },
+            at: Position { file, line, column },
             values,
             key: next(head.has_key),
-            error: next(has_error == 1).and_then(ValueView::as_text),
+            error: next(flags & HAS_ERROR != 0).and_then(ValueView::as_text),
+            is_mismatch: flags & IS_MISMATCH != 0,
         }
     }
 
     /// Appends a row whose `value` is packed already. Returns true if the row names its object.
-    pub fn push_scanned_row(&mut self, at: Place, function: &str, row: &ScannedRow<'_>, value: &[u8]) -> bool {
+    pub fn push_scanned_row(&mut self, at: Position, function: &str, row: &ScannedRow<'_>, value: &[u8]) -> bool {
         let rest = self.rest.len();
         put_varint(&mut self.rest, at.line as u64);
         put_varint(&mut self.rest, at.column as u64);
@@ -261,7 +267,7 @@ impl Rows {
     }
 
     /// Packs a row whose position is not known yet.
-    pub(super) fn pack(&mut self, row: &PlacedRow) -> RowHeader {
+    pub(super) fn pack(&mut self, row: &Row) -> RowHeader {
         let begin = self.rest.len();
         let node = row.node.map_or(0, |node| usize::from(node.0) + 1);
         for number in [
@@ -269,7 +275,7 @@ impl Rows {
             row.at.column,
             row.at.file,
             node,
-            usize::from(row.error.is_some()),
+            usize::from(row.error.is_some()) * HAS_ERROR + usize::from(row.is_mismatch) * IS_MISMATCH,
         ] {
             put_varint(&mut self.rest, number as u64);
         }
@@ -301,17 +307,17 @@ impl Rows {
     }
 
     /// Returns the row of a head.
-    pub(super) fn unpack_row(&self, head: &RowHeader) -> PlacedRow {
+    pub(super) fn unpack_row(&self, head: &RowHeader) -> Row {
         let mut cursor = Cursor::new(&self.rest[head.rest..]);
-        let [line, column, file, node, has_error] = [(); 5].map(|()| cursor.read_varint() as usize);
+        let [line, column, file, node, flags] = [(); 5].map(|()| cursor.read_varint() as usize);
         let value = packed::unpack_value(&mut cursor);
         let key = head.has_key.then(|| packed::unpack_value(&mut cursor));
-        let error = match (has_error == 1).then(|| packed::unpack_value(&mut cursor)) {
+        let error = match (flags & HAS_ERROR != 0).then(|| packed::unpack_value(&mut cursor)) {
             Some(Edn::Text(error)) => Some(error),
             _ => None,
         };
-        PlacedRow {
-            at: Place { file, line, column },
+        Row {
+            at: Position { file, line, column },
             who: match head.who {
                 ProcessKey::Number(number) => Who::Number(number),
                 ProcessKey::Name(name) => Who::Name(self.interned_name(name).into()),
@@ -326,12 +332,13 @@ impl Rows {
             time_ns: head.time_ns(),
             node: node.checked_sub(1).map(|node| NodeId(node as u16)),
             error,
+            is_mismatch: flags & IS_MISMATCH != 0,
         }
     }
 
     /// Returns the row of a transaction without its value, and the value in packed form. `None` if it is not a client's
     /// invocation or successful completion that was appended by [`push_scanned_row`](Self::push_scanned_row).
-    pub(super) fn unpack_transaction(&self, head: &RowHeader) -> Option<(PlacedRow, PackedTransaction<'_>)> {
+    pub(super) fn unpack_transaction(&self, head: &RowHeader) -> Option<(Row, PackedTransaction<'_>)> {
         let (ProcessKey::Number(client), None | Some(Ending::Ok), "txn") = (head.who, head.ending, self.function(head))
         else {
             return None;
@@ -344,8 +351,8 @@ impl Rows {
         let column = cursor.read_varint() as usize;
         let file = cursor.read_varint() as usize;
         cursor.read_bytes(2);
-        let row = PlacedRow {
-            at: Place { file, line, column },
+        let row = Row {
+            at: Position { file, line, column },
             who: Who::Number(client),
             ending: head.ending,
             function: "txn".to_owned(),
@@ -355,6 +362,7 @@ impl Rows {
             time_ns: head.time_ns(),
             node: None,
             error: None,
+            is_mismatch: false,
         };
         let bytes = &self.rest[self.rest.len() - cursor.remaining()..];
         Some((
@@ -369,9 +377,9 @@ impl Rows {
     /// Returns the further fields of a row's input or output as a map, if it has any.
     pub(super) fn details(&self, head: &RowHeader) -> Option<Edn> {
         let mut cursor = Cursor::new(&self.rest[head.has_details.then_some(head.rest)?..]);
-        let [.., has_error] = [(); 5].map(|()| cursor.read_varint() as usize);
+        let [.., flags] = [(); 5].map(|()| cursor.read_varint() as usize);
         std::iter::repeat_with(|| packed::unpack_value(&mut cursor))
-            .take(2 + usize::from(head.has_key) + has_error)
+            .take(2 + usize::from(head.has_key) + usize::from(flags & HAS_ERROR != 0))
             .last()
     }
 

@@ -5,7 +5,7 @@
 //! `value` column has arguments and results in it. So each function has a [`ValueUse`], from the mapping or else from
 //! all of its operations.
 
-use crate::import::place::Place;
+use crate::import::edn::Position;
 use std::collections::BTreeMap;
 
 use super::super::edn::Edn;
@@ -13,7 +13,7 @@ use super::super::fields::is_go_zero_value;
 use super::super::functions::canonical_name;
 use super::super::interpretation::{Ambiguity, Interpretation, MappingEntry};
 use super::super::mapping::{Mapping, Section};
-use super::PlacedRow;
+use super::Row;
 use super::rows::{ProcessKey, Rows};
 use super::values::{is_transaction, is_write, key_field, value_of};
 use crate::event::Ending;
@@ -96,7 +96,7 @@ impl ValueUse {
 
 /// The properties of all operations of one function.
 struct FunctionUsage {
-    first: Place,
+    first: Position,
     /// True if an operation has only one value, for its input and its output.
     has_one_value: bool,
     /// True if a successful operation has an output.
@@ -159,12 +159,12 @@ impl FunctionSignatures {
         Self(signatures)
     }
 
-    fn value_use_of(&self, row: &PlacedRow) -> ValueUse {
+    fn value_use_of(&self, row: &Row) -> ValueUse {
         self.0.get(&row.function).copied().unwrap_or(ValueUse::Both)
     }
 
     /// Returns the input of an invocation.
-    pub fn input(&self, row: &PlacedRow) -> Value {
+    pub fn input(&self, row: &Row) -> Value {
         let values = match &row.value {
             _ if self.value_use_of(row) == ValueUse::Output => Vec::new(),
             Edn::List(pair) if is_cas(row) && pair.len() == 2 => vec![("expect", &pair[0]), ("value", &pair[1])],
@@ -180,7 +180,7 @@ impl FunctionSignatures {
     }
 
     /// Returns the output of a successful completion.
-    pub fn output(&self, row: &PlacedRow) -> Value {
+    pub fn output(&self, row: &Row) -> Value {
         match &row.value {
             value if *value != Edn::Nil && self.value_use_of(row) != ValueUse::Input => value_of(value),
             // As in Tribunal's own histories.
@@ -190,7 +190,7 @@ impl FunctionSignatures {
     }
 }
 
-fn is_cas(row: &PlacedRow) -> bool {
+fn is_cas(row: &Row) -> bool {
     canonical_name(&row.function) == Some("cas")
 }
 

@@ -10,7 +10,7 @@
 //! with `"key"` in the input if there is one.
 
 use super::super::edn::{Edn, Reader};
-use super::{PlacedError, PlacedRow, abbreviate, row_error};
+use super::{Row, RowError, abbreviate, row_error};
 use crate::fields::Fields;
 use crate::value::{Value, reads_as_another};
 
@@ -121,7 +121,7 @@ pub(in super::super) fn strip_read_results(value: &Edn) -> Edn {
 }
 
 /// Returns the value of the invocation, as far as the row of the completion gives it.
-pub(super) fn invocation_value(end: &PlacedRow) -> Edn {
+pub(super) fn invocation_value(end: &Row) -> Edn {
     match end.function.as_str() {
         _ if is_transaction(&end.value) => strip_read_results(&end.value),
         // It may contain a key, and has no other use.
@@ -132,7 +132,7 @@ pub(super) fn invocation_value(end: &PlacedRow) -> Edn {
 }
 
 /// Returns the field of the input that has the key, if there is one.
-pub(super) fn key_field(row: &PlacedRow) -> Option<(&'static str, Value)> {
+pub(super) fn key_field(row: &Row) -> Option<(&'static str, Value)> {
     Some(("key", Value::Text(value_to_name(row.key.as_ref()?))))
 }
 
@@ -146,7 +146,7 @@ pub(super) fn empty_as_nil(value: &mut Edn) {
 }
 
 /// Returns the input of an operation.
-pub(super) fn operation_input(row: &PlacedRow) -> Result<Value, PlacedError> {
+pub(super) fn operation_input(row: &Row) -> Result<Value, RowError> {
     if row.key.is_none() && row.value == Edn::Nil && !matches!(row.function.as_str(), "cas" | "write") {
         return Ok(Value::Null);
     }
@@ -198,7 +198,7 @@ pub(super) fn operation_input(row: &PlacedRow) -> Result<Value, PlacedError> {
 }
 
 /// Returns the output of an operation that began with `begun` and succeeded in the row `end`.
-pub(super) fn operation_output(begun: &OpenOperation, end: &PlacedRow) -> Result<Value, PlacedError> {
+pub(super) fn operation_output(begun: &OpenOperation, end: &Row) -> Result<Value, RowError> {
     let function = end.function.as_str();
     if !is_write(function) || is_transaction(&end.value) {
         return Ok(value_of(&end.value));
@@ -224,7 +224,7 @@ pub(super) fn operation_output(begun: &OpenOperation, end: &PlacedRow) -> Result
         );
     }
     Ok(match function {
-        "cas" => Value::map([("swapped", (end.error.as_deref() != Some(super::MISMATCH)).into())]),
+        "cas" => Value::map([("swapped", (!end.is_mismatch).into())]),
         _ => Value::Null,
     })
 }
@@ -239,7 +239,7 @@ pub(super) struct OpenOperation {
 
 impl OpenOperation {
     /// Creates it from the row of an invocation.
-    pub fn new(row: PlacedRow) -> Self {
+    pub fn new(row: Row) -> Self {
         let is_compared = is_write(&row.function);
         Self {
             line: row.at.line,

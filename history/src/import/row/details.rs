@@ -6,6 +6,7 @@ use super::other_meanings::as_found;
 use super::{ParsedRow, RowParser};
 use crate::event::Ending;
 use crate::import::edn::Edn;
+use crate::import::edn::Position;
 use crate::import::fields::{FieldId, FieldScope, RowCells, is_go_zero_value};
 use crate::import::functions::Function;
 use crate::import::ignored::RowContext;
@@ -14,8 +15,7 @@ use crate::import::outcome::{
     OutcomeMeaning, OutcomeSignal, SignalSource, indicates_no_error, is_mismatch, is_not_found, is_one_of,
     known_word_meaning,
 };
-use crate::import::place::Place;
-use crate::import::reading::{PlacedRow, ValueUse, Who, is_write};
+use crate::import::reading::{Row, ValueUse, Who, is_write};
 use crate::import::vocabulary::FieldRole;
 
 /// The names of the fields in which a delete reports whether there was a value.
@@ -23,7 +23,7 @@ const FOUND: &str = "found exists existed deleted removed";
 
 impl RowParser<'_> {
     /// Makes a put or a delete with an expected value a compare-and-set. It keeps its name for the outcomes in a mapping.
-    pub(super) fn apply_condition(&mut self, at: Place, function: &mut Function, cells: &mut RowCells) {
+    pub(super) fn apply_condition(&mut self, at: Position, function: &mut Function, cells: &mut RowCells) {
         let Some((field, expected)) = cells.field(FieldRole::Expected).zip(cells.get(FieldRole::Expected)) else {
             return self.apply_null_condition(at, function, cells);
         };
@@ -38,7 +38,7 @@ impl RowParser<'_> {
     }
 
     /// Makes a put that expects null a compare-and-set, if the mapping says that this requires a missing key.
-    fn apply_null_condition(&mut self, at: Place, function: &mut Function, cells: &mut RowCells) {
+    fn apply_null_condition(&mut self, at: Position, function: &mut Function, cells: &mut RowCells) {
         let Some(field) = cells.null_condition else {
             self.other_meanings.omits_conditions = true;
             return;
@@ -57,7 +57,7 @@ impl RowParser<'_> {
     }
 
     /// Makes the value of a whole increment its result, if another field has the amount or the mapping says so.
-    pub(super) fn separate_total(&mut self, at: Place, function: &Function, cells: &mut RowCells) {
+    pub(super) fn separate_total(&mut self, at: Position, function: &Function, cells: &mut RowCells) {
         let is_number = |role| matches!(cells.get(role), Some(Edn::Int(_)));
         let has_result = is_number(FieldRole::Output) || is_number(FieldRole::Result);
         if function.usual != "add" || self.options.is_for_model || has_result || !is_number(FieldRole::Value) {
@@ -77,7 +77,7 @@ impl RowParser<'_> {
     pub(super) fn with_default_amount(
         &self,
         input: Option<Edn>,
-        (row, function): (&PlacedRow, &Function),
+        (row, function): (&Row, &Function),
         cells: &RowCells,
     ) -> Option<Edn> {
         let is_missing = input.as_ref().is_none_or(|input| *input == Edn::Nil);
@@ -129,7 +129,7 @@ impl RowParser<'_> {
         if parsed.rows.first().is_none_or(|(row, _)| row.who == Who::Nemesis) {
             return;
         }
-        let is_rejected = |row: &PlacedRow| row.ending == Some(Ending::Fail) && is_rejection(row.error.as_deref());
+        let is_rejected = |row: &Row| row.ending == Some(Ending::Fail) && is_rejection(row.error.as_deref());
         self.ignored.has_rejections |= parsed.rows.iter().any(|(row, _)| is_rejected(row));
         self.take_versions(parsed, function, cells);
         self.take_result(parsed, function, cells);
@@ -239,7 +239,7 @@ impl RowParser<'_> {
     /// Returns whether a successful delete found a value, with the field that says so. Records what else may say so.
     fn take_found(
         &mut self,
-        end: &PlacedRow,
+        end: &Row,
         stated: Option<ValueUse>,
         cells: &mut RowCells,
     ) -> Option<(Option<FieldId>, bool)> {

@@ -1,6 +1,6 @@
 //! Operations that have one time and a duration. The time may be the start or the end.
 
-use crate::import::place::Place;
+use crate::import::edn::Position;
 use std::collections::BTreeMap;
 
 use super::RowParser;
@@ -11,7 +11,7 @@ use crate::import::ignored::field_trial;
 use crate::import::interpretation::Ambiguity;
 use crate::import::mapping::{Mapping, Section};
 use crate::import::outcome::{OutcomeMeaning, SignalSource, known_word_meaning};
-use crate::import::reading::{PlacedError, Who, abbreviate, row_error};
+use crate::import::reading::{RowError, Who, abbreviate, row_error};
 use crate::import::trial::{Trial, TrialKind};
 use crate::import::vocabulary::FieldRole;
 
@@ -21,7 +21,7 @@ const SECOND_NS: i64 = 1_000_000_000;
 #[derive(Debug, Default)]
 pub(super) struct Durations {
     /// The first row with a duration, and its time field.
-    first: Option<(Place, FieldId)>,
+    first: Option<(Position, FieldId)>,
     /// True if the time field does not say whether it is the start or the end.
     is_plain_time: bool,
     /// True if a time so far had a fraction.
@@ -44,10 +44,10 @@ impl RowParser<'_> {
     /// Completes the times of a row that has a duration.
     pub(super) fn apply_duration(
         &mut self,
-        at: Place,
+        at: Position,
         (who, row_type): (&Who, Option<OutcomeMeaning>),
         cells: &mut RowCells,
-    ) -> Result<(), PlacedError> {
+    ) -> Result<(), RowError> {
         let duration = cells.duration.take();
         if duration.is_none() && self.durations.first.is_none() {
             return Ok(());
@@ -160,7 +160,7 @@ impl RowParser<'_> {
     }
 
     /// Returns a note if the unit of the times or of the durations is assumed, and an error if that seems wrong.
-    pub(super) fn duration_note(&self) -> Result<Option<String>, PlacedError> {
+    pub(super) fn duration_note(&self) -> Result<Option<String>, RowError> {
         let Some((at, _)) = self.durations.first.filter(|_| self.durations.assumes_unit) else {
             return Ok(None);
         };

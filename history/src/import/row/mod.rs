@@ -24,13 +24,12 @@ use super::interpretation::Ambiguity;
 use super::mapping::{ReadOptions, Section};
 use super::outcome::{OutcomeMeaning, OutcomeSignal, OutcomeTable, SignalSource, known_word_meaning};
 use super::reading::{
-    PlacedError, PlacedRow, Who, abbreviate, has_key, is_transaction, is_write, mapping_entry_name, needs_input,
-    pad_read_steps, row_error, strip_read_results,
+    Row, RowError, Who, abbreviate, has_key, is_transaction, is_write, mapping_entry_name, needs_input, pad_read_steps,
+    row_error, strip_read_results,
 };
 use super::suspect_fields::PossibleOutcomeTable;
 use super::vocabulary::{FieldRole, normalize_name};
 use crate::event::Ending;
-use crate::import::place::Place;
 use crate::operation::SESSION_FIELD;
 
 /// Number of facts that the row of an operation has at least, among the function, the client, and a start or an end.
@@ -44,7 +43,7 @@ const SUMMARIES: [&str; 7] = ["total", "subtotal", "grandtotal", "sum", "average
 pub(super) struct ParsedRow {
     /// The invocation or the completion of an operation, or both, or an action of the nemesis; empty if it is no
     /// operation.
-    pub rows: Vec<(PlacedRow, TimeNotation)>,
+    pub rows: Vec<(Row, TimeNotation)>,
     /// True if it is a whole operation of a client, with its completion if there is one.
     pub is_whole: bool,
     /// True if it is marked as a final read.
@@ -74,16 +73,16 @@ pub(super) struct RowParser<'a> {
     has_keys: bool,
     operations: usize,
     /// Number of rows that are not operations, and the position of the first.
-    skipped: Option<(usize, Place)>,
+    skipped: Option<(usize, Position)>,
     /// The unknown fields of the first such row.
     first_unknown: Vec<(FieldId, Edn)>,
     /// The first read that has a value of its own and its outcome as `result`.
-    result_as_outcome: Option<Place>,
+    result_as_outcome: Option<Position>,
     /// The first read whose `result` was taken for its value, although it has an empty `value`.
-    result_as_value: Option<(Place, FieldId)>,
+    result_as_value: Option<(Position, FieldId)>,
     /// The first row that is a part of an operation, and the first that is a whole one.
-    first_part: Option<Place>,
-    first_whole: Option<Place>,
+    first_part: Option<Position>,
+    first_whole: Option<Position>,
     pairs: KeyValuePairStats,
     ignored: IgnoredData,
     other_meanings: OtherMeanings,
@@ -101,9 +100,9 @@ struct KeyValuePairStats {
     has_others: bool,
     /// The first part of the first pair, and the position of a pair with another first part.
     first: Option<Edn>,
-    other: Option<Place>,
+    other: Option<Position>,
     /// The first acquire of a pair, which may be a key and an owner. Locks have no reads that would tell.
-    first_lock: Option<Place>,
+    first_lock: Option<Position>,
 }
 
 impl<'a> RowParser<'a> {
@@ -141,7 +140,7 @@ impl<'a> RowParser<'a> {
     /// Records the number of log lines between the rows of a file, and the position of the first.
     pub fn record_skipped_lines(&mut self, logged: Option<(usize, Position)>) {
         let Some((lines, at)) = logged else { return };
-        let at = Place::new(self.file, at);
+        let at = Position { file: self.file, ..at };
         let (count, first) = self.skipped.get_or_insert((0, at));
         *count += lines;
         if at < *first {
@@ -150,8 +149,8 @@ impl<'a> RowParser<'a> {
     }
 
     /// Reads a row.
-    pub fn parse(&mut self, at: Position, row: Edn) -> Result<ParsedRow, PlacedError> {
-        let at = Place::new(self.file, at);
+    pub fn parse(&mut self, at: Position, row: Edn) -> Result<ParsedRow, RowError> {
+        let at = Position { file: self.file, ..at };
         let mut pairs = row_fields(at, row)?;
         rename_porcupine_event(&mut pairs);
         let session = pairs
@@ -165,7 +164,7 @@ impl<'a> RowParser<'a> {
         let mut cells = self.fields.cells_by_role(at, pairs, self.options)?;
         let mut who = match cells.get(FieldRole::Client) {
             None => Who::Nobody,
-            Some(client) => Who::of(client).ok_or_else(|| PlacedError {
+            Some(client) => Who::of(client).ok_or_else(|| RowError {
                 at,
                 what: format!("expected a number or a name as :process, found {}", abbreviate(client)),
             })?,
@@ -207,7 +206,7 @@ impl<'a> RowParser<'a> {
         self.outcomes
             .record_matches(&function.name, &cells.signals, &self.fields, &self.options.mapping);
 
-        let mut row = PlacedRow {
+        let mut row = Row {
             at,
             who,
             ending: None,
@@ -221,6 +220,7 @@ impl<'a> RowParser<'a> {
                 _ => None,
             },
             error: None,
+            is_mismatch: false,
         };
         let mut parsed = match (cells.start.filter(|_| is_whole), row_type) {
             (Some(start), _) => self.parse_operation_row(row, &function, start, &mut cells)?,
@@ -327,7 +327,7 @@ impl<'a> RowParser<'a> {
         has_content && facts.into_iter().filter(|is| *is).count() >= FACTS_MIN
     }
 
-    fn skip_row(&mut self, at: Place, cells: &RowCells) -> Result<ParsedRow, PlacedError> {
+    fn skip_row(&mut self, at: Position, cells: &RowCells) -> Result<ParsedRow, RowError> {
         if let Some(list) = cells.list {
             let name = &self.fields[list].path;
             return row_error(
@@ -345,7 +345,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Returns the function of a row; `None` if it is a number that the mapping has to name.
-    fn parse_function(&mut self, at: Place, cells: &mut RowCells, who: &Who) -> Result<Option<Function>, PlacedError> {
+    fn parse_function(&mut self, at: Position, cells: &mut RowCells, who: &Who) -> Result<Option<Function>, RowError> {
         let recorded = match cells.take(FieldRole::Function) {
             Some(recorded) => recorded,
             None if cells.get(FieldRole::Value).is_some_and(is_transaction) => Edn::Keyword("txn".to_owned()),
@@ -372,11 +372,11 @@ impl<'a> RowParser<'a> {
     /// Reads a row that is an invocation or a completion.
     fn parse_event_row(
         &mut self,
-        row: &mut PlacedRow,
+        row: &mut Row,
         function: &Function,
         row_type: OutcomeMeaning,
         cells: &mut RowCells,
-    ) -> Result<(), PlacedError> {
+    ) -> Result<(), RowError> {
         let meaning = match row_type {
             OutcomeMeaning::Invoke => row_type,
             _ => self.set_outcome(row, function, cells, true),
@@ -409,11 +409,11 @@ impl<'a> RowParser<'a> {
     /// Reads a row with the invocation of an operation, and with its completion if there is one.
     fn parse_operation_row(
         &mut self,
-        mut begin: PlacedRow,
+        mut begin: Row,
         function: &Function,
         start: RecordedTime,
         cells: &mut RowCells,
-    ) -> Result<ParsedRow, PlacedError> {
+    ) -> Result<ParsedRow, RowError> {
         let at = begin.at;
         begin.function = function.name_in_events(self.options.is_for_model);
         begin.time_ns = Some(start.ns);
@@ -464,11 +464,11 @@ impl<'a> RowParser<'a> {
     /// the input or the output.
     fn set_values(
         &mut self,
-        begin: &mut PlacedRow,
-        end: &mut PlacedRow,
+        begin: &mut Row,
+        end: &mut Row,
         (function, meaning): (&Function, OutcomeMeaning),
         cells: &mut RowCells,
-    ) -> Result<bool, PlacedError> {
+    ) -> Result<bool, RowError> {
         if cells.is_log {
             (begin.value, end.value) = self.take_log_request_and_response(end, function, cells);
             return Ok(false);
@@ -510,12 +510,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Takes the request and the response of an operation on a log, with the fields of Tribunal's own histories.
-    fn take_log_request_and_response(
-        &mut self,
-        row: &PlacedRow,
-        function: &Function,
-        cells: &mut RowCells,
-    ) -> (Edn, Edn) {
+    fn take_log_request_and_response(&mut self, row: &Row, function: &Function, cells: &mut RowCells) -> (Edn, Edn) {
         let has_value_field = [FieldRole::Value, FieldRole::Output, FieldRole::Result]
             .into_iter()
             .any(|role| cells.get(role).is_some());
@@ -564,12 +559,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Takes the value that the operation sent to the store; `None` if no field has it.
-    fn take_input(
-        &mut self,
-        row: &PlacedRow,
-        function: &Function,
-        cells: &mut RowCells,
-    ) -> Result<Option<Edn>, PlacedError> {
+    fn take_input(&mut self, row: &Row, function: &Function, cells: &mut RowCells) -> Result<Option<Edn>, RowError> {
         let is_nested = cells
             .field(FieldRole::Input)
             .is_some_and(|id| self.fields[id].scope == FieldScope::Input);
@@ -631,7 +621,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Asks for the role of the unknown fields in a row that lacks a value.
-    fn record_missing_value_ambiguity(&mut self, row: &PlacedRow, cells: &RowCells) {
+    fn record_missing_value_ambiguity(&mut self, row: &Row, cells: &RowCells) {
         let other_role = if cells.is_log {
             FieldRole::Offset
         } else {
@@ -655,7 +645,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Returns an error for a row. Unless the file is Jepsen's, the error shows how its fields were read.
-    fn reject_row<T>(&mut self, at: Place, cells: &RowCells, what: &str) -> Result<T, PlacedError> {
+    fn reject_row<T>(&mut self, at: Position, cells: &RowCells, what: &str) -> Result<T, RowError> {
         for (id, value) in &cells.unknown {
             self.fields.record_ignored_value(at, *id, value, false);
         }
@@ -666,7 +656,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Records the form of a client's row, and its unknown fields.
-    fn record_row(&mut self, at: Place, parsed: &ParsedRow, cells: &RowCells) -> Result<(), PlacedError> {
+    fn record_row(&mut self, at: Position, parsed: &ParsedRow, cells: &RowCells) -> Result<(), RowError> {
         let Some((row, _)) = parsed.rows.first().filter(|(row, _)| row.who != Who::Nemesis) else {
             return Ok(());
         };
@@ -702,7 +692,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Records whether the value of a row is a pair.
-    fn record_pair_evidence(&mut self, row: &PlacedRow) {
+    fn record_pair_evidence(&mut self, row: &Row) {
         match &row.value {
             // Invocations show whether values have keys.
             _ if row.ending.is_none() => self.pairs.has_others = true,
@@ -720,7 +710,7 @@ impl<'a> RowParser<'a> {
 }
 
 /// Returns the fields of a row, which is a map, or a vector as in Knossos' first histories.
-fn row_fields(at: Place, row: Edn) -> Result<Vec<(Edn, Edn)>, PlacedError> {
+fn row_fields(at: Position, row: Edn) -> Result<Vec<(Edn, Edn)>, RowError> {
     match row {
         Edn::Map(pairs) => Ok(pairs),
         Edn::List(parts) if parts.len() >= 4 && known_word_meaning(&parts[1]).is_some() => {

@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::event::Ending;
 use crate::import::edn::Edn;
+use crate::import::edn::Position;
 use crate::import::fields::{FieldId, FieldTable};
 use crate::import::functions::Function;
 use crate::import::ignored::field_trial;
 use crate::import::interpretation::Ambiguity;
 use crate::import::mapping::{Mapping, Section};
 use crate::import::outcome::{OutcomeMeaning, is_placeholder};
-use crate::import::place::Place;
-use crate::import::reading::{PlacedRow, ValueUse, is_write};
+use crate::import::reading::{Row, ValueUse, is_write};
 use crate::import::trial::{Trial, TrialKind};
 use crate::import::vocabulary::FieldRole;
 
@@ -33,7 +33,7 @@ const NULL_CONDITION_PHRASE: &str = "whether puts without an expected value requ
 #[derive(Debug, Default)]
 pub(super) struct OtherMeanings {
     /// The first put whose expected value is null.
-    null_condition: Option<(Place, FieldId)>,
+    null_condition: Option<(Position, FieldId)>,
     /// True if a request has no field for an expected value, so that the writer omits what it does not use.
     pub omits_conditions: bool,
     /// True if a put or a delete has an expected value.
@@ -42,9 +42,9 @@ pub(super) struct OtherMeanings {
     /// True if the outcome of a delete says that it found nothing.
     pub has_absent_deletes: bool,
     /// The first successful delete that does not say whether it found a value.
-    pub plain_delete: Option<Place>,
+    pub plain_delete: Option<Position>,
     /// The first increment whose only number is its `value`.
-    pub increment: Option<Place>,
+    pub increment: Option<Position>,
     /// The placeholders that reads returned, each with those functions.
     placeholders_read: BTreeMap<String, BTreeSet<String>>,
     placeholders_written: BTreeSet<String>,
@@ -54,7 +54,7 @@ pub(super) struct OtherMeanings {
 /// The cells of successful deletes in the column of values.
 #[derive(Debug)]
 struct DeleteValues {
-    at: Place,
+    at: Position,
     first: Edn,
     varies: bool,
     are_counts: bool,
@@ -70,11 +70,11 @@ pub(super) fn as_found(value: &Edn) -> Option<bool> {
 }
 
 impl OtherMeanings {
-    pub fn record_null_condition(&mut self, at: Place, field: FieldId) {
+    pub fn record_null_condition(&mut self, at: Position, field: FieldId) {
         self.null_condition.get_or_insert((at, field));
     }
 
-    pub fn record_delete_value(&mut self, at: Place, value: &Edn) {
+    pub fn record_delete_value(&mut self, at: Position, value: &Edn) {
         let values = self.delete_values.get_or_insert_with(|| DeleteValues {
             at,
             first: value.clone(),
@@ -86,7 +86,7 @@ impl OtherMeanings {
     }
 
     /// Records the value that a row writes or has read.
-    pub fn record_value(&mut self, row: &PlacedRow, function: &Function) {
+    pub fn record_value(&mut self, row: &Row, function: &Function) {
         let value = match &row.value {
             Edn::List(pair) if function.usual == "cas" => pair.last(),
             value => Some(value),
@@ -127,7 +127,7 @@ impl OtherMeanings {
     }
 
     /// Returns the null condition, unless the file only has a column that its puts never use.
-    fn doubtful_null_condition(&self) -> Option<(Place, FieldId)> {
+    fn doubtful_null_condition(&self) -> Option<(Position, FieldId)> {
         self.null_condition
             .filter(|_| self.omits_conditions || self.has_conditions)
     }
@@ -189,7 +189,12 @@ impl OtherMeanings {
 }
 
 /// Returns the trial in which the values of a function have the `other` use.
-fn value_trial(kind: TrialKind, (function, at): (&str, Place), [guess, other]: [ValueUse; 2], problem: &str) -> Trial {
+fn value_trial(
+    kind: TrialKind,
+    (function, at): (&str, Position),
+    [guess, other]: [ValueUse; 2],
+    problem: &str,
+) -> Trial {
     let mut mapping = Mapping::default();
     mapping.insert(Section::Values, function, other.name());
     Trial {

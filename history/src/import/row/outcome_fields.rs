@@ -3,20 +3,20 @@
 use super::{RowParser, outcome_word};
 use crate::event::Ending;
 use crate::import::edn::Edn;
+use crate::import::edn::Position;
 use crate::import::fields::{FieldScope, RowCells, is_go_zero_value};
 use crate::import::functions::Function;
 use crate::import::outcome::{
     OutcomeMeaning, OutcomeSignal, SignalSource, indicates_no_error, is_error, is_not_found, may_be_not_found_phrase,
 };
-use crate::import::place::Place;
-use crate::import::reading::{MISMATCH, PlacedRow, abbreviate, is_transaction, is_write};
+use crate::import::reading::{Row, abbreviate, is_transaction, is_write};
 use crate::import::vocabulary::FieldRole;
 
 impl RowParser<'_> {
     /// Sets the ending and the error of a completion, and returns the meaning of its signals.
     pub(super) fn set_outcome(
         &mut self,
-        row: &mut PlacedRow,
+        row: &mut Row,
         function: &Function,
         cells: &mut RowCells,
         has_end: bool,
@@ -70,7 +70,7 @@ impl RowParser<'_> {
         row.ending = Some(match meaning {
             OutcomeMeaning::Ok | OutcomeMeaning::Absent => Ending::Ok,
             OutcomeMeaning::Mismatch if function.usual == "cas" && !self.options.is_for_model => {
-                row.error = Some(MISMATCH.to_owned());
+                row.is_mismatch = true;
                 Ending::Ok
             }
             OutcomeMeaning::Fail | OutcomeMeaning::Mismatch => Ending::Fail,
@@ -80,7 +80,7 @@ impl RowParser<'_> {
     }
 
     /// Turns the field `result` into a signal if it is the outcome of the operation, and not its output.
-    pub(super) fn take_result_as_outcome(&mut self, at: Place, function: &Function, cells: &mut RowCells) {
+    pub(super) fn take_result_as_outcome(&mut self, at: Position, function: &Function, cells: &mut RowCells) {
         let (Some(field), Some(result)) = (cells.field(FieldRole::Result), cells.get(FieldRole::Result)) else {
             return;
         };

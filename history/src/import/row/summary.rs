@@ -4,7 +4,7 @@ use super::super::edn::Edn;
 use super::super::fields::RowCells;
 use super::super::interpretation::{Ambiguity, Interpretation};
 use super::super::mapping::Section;
-use super::super::reading::PlacedError;
+use super::super::reading::RowError;
 use super::super::vocabulary::FieldRole;
 use super::RowParser;
 use crate::text::grouped;
@@ -106,12 +106,12 @@ impl RowParser<'_> {
     }
 
     /// Returns an error if the rows so far cannot be read without a mapping.
-    pub fn reject_unresolved_ambiguities(&mut self) -> Result<(), PlacedError> {
+    pub fn reject_unresolved_ambiguities(&mut self) -> Result<(), RowError> {
         self.build_interpretation().reject_unresolved_ambiguities()
     }
 
     /// Returns how the file was read, and notes for the user, one sentence each.
-    pub fn finish(mut self) -> Result<(Interpretation, Vec<String>), PlacedError> {
+    pub fn finish(mut self) -> Result<(Interpretation, Vec<String>), RowError> {
         self.fields.check_spelling(&self.options.mapping)?;
         let skipped = self.skipped;
         if let Some((_, first)) = skipped.filter(|_| self.operations == 0) {

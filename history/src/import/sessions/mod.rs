@@ -23,17 +23,21 @@ use super::jepsen::RowsError;
 use super::reading::{RowError, abbreviate};
 use super::{HEAD_BYTES, is_comment};
 
-/// The notations.
+/// The notations of sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SessionFormat {
+#[non_exhaustive]
+pub enum SessionFormat {
+    /// The text of Plume, PolySI and AWDIT.
     Plume,
+    /// The JSON of dbcop.
     DbcopJson,
+    /// The text of dbcop.
     DbcopText,
 }
 
 impl SessionFormat {
     /// Returns the notation of a file that begins with `head`, if it is one of these.
-    pub fn detect(head: &str) -> Option<Self> {
+    pub(super) fn detect(head: &str) -> Option<Self> {
         let lines = head.lines().map(str::trim).filter(|line| !is_blank_or_comment(line));
         let dense: String = lines
             .flat_map(str::chars)
@@ -203,7 +207,7 @@ fn for_each_line(
 ) -> Result<(), RowsError> {
     const LINE_BYTES_MAX: usize = 256 * HEAD_BYTES;
     let mut bytes = Vec::new();
-    let mut at = Position { line: 1, column: 1 };
+    let mut at = Position::new(1, 1);
     loop {
         // Lines are short, so they are decoded many at a time: a block, and the rest of its last line.
         bytes.clear();

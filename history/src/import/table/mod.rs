@@ -96,7 +96,7 @@ pub(super) fn read_into(
     else {
         let what = "expected a header such as client,operation,key,value,start,end".to_owned();
         return Err(RowError {
-            at: Position { line: 1, column: 1 },
+            at: Position::new(1, 1),
             what,
         }
         .into());
@@ -128,10 +128,7 @@ pub(super) fn read_into(
         .map_err(|error| EdnError::from(io::Error::from(error)))?
     {
         let in_body = record.position().map_or(1, |position| position.line() as usize);
-        let at = Position {
-            line: line + in_body,
-            column: 1,
-        };
+        let at = Position::new(line + in_body, 1);
         if reader.get_ref().is_cut() || record.as_slice().len() > TOKEN_BYTES_MAX {
             require_bounded_row(at, &record, reader.get_ref().is_cut())?;
         } else if let Some(plain) = &mut plain
@@ -256,7 +253,7 @@ fn parse_cell(text: &str, has_decimal_comma: bool) -> Edn {
     }
     if text.starts_with(['[', '{', '(']) && !is_placeholder(text) {
         let mut bytes = text.as_bytes();
-        let at = Position { line: 1, column: 1 };
+        let at = Position::new(1, 1);
         // In JSON a colon follows a name, in EDN it precedes it.
         let form = match text.contains("\":") {
             true => Reader::json(&mut bytes).next_form(),

@@ -4,7 +4,7 @@
 //! general parser reads the first row of each shape. If its result is what this module would have made of the cells,
 //! it becomes the template for the other rows. Anything unusual, including every error, is left to the general parser.
 
-use crate::import::place::Place;
+use crate::import::edn::Position;
 use csv::ByteRecord;
 
 use super::parse_cell;
@@ -12,7 +12,7 @@ use crate::import::clock::RecordedTime;
 use crate::import::edn::Edn;
 use crate::import::fields::is_go_zero_value;
 use crate::import::outcome::{is_placeholder, may_be_not_found_phrase};
-use crate::import::reading::{PlacedRow, Rows, Who};
+use crate::import::reading::{Row, Rows, Who};
 use crate::import::row::{ParsedRow, RowParser};
 use crate::import::vocabulary::{FieldRole, meaning_of};
 
@@ -76,7 +76,13 @@ impl PlainRows {
     }
 
     /// Appends a row if its shape has a template; returns `None` otherwise.
-    pub fn push(&mut self, at: Place, record: &ByteRecord, parser: &mut RowParser<'_>, rows: &mut Rows) -> Option<()> {
+    pub fn push(
+        &mut self,
+        at: Position,
+        record: &ByteRecord,
+        parser: &mut RowParser<'_>,
+        rows: &mut Rows,
+    ) -> Option<()> {
         let content = self.content(record)?;
         let (function, outcome) = self.words(record);
         let kinds = content.kinds();
@@ -89,7 +95,7 @@ impl PlainRows {
     }
 
     /// Keeps the result of the general parser as a template, if filling in the same cells leaves it unchanged.
-    pub fn learn(&mut self, at: Place, record: &ByteRecord, parser: &RowParser<'_>, parsed: &ParsedRow) {
+    pub fn learn(&mut self, at: Position, record: &ByteRecord, parser: &RowParser<'_>, parsed: &ParsedRow) {
         let (Some(case), Some(content), [(begin, _), _]) =
             (parser.repeatable_case(), self.content(record), &parsed.rows[..])
         else {
@@ -116,7 +122,7 @@ impl PlainRows {
         };
         content.fill(at, &mut template.parsed);
         let content =
-            |(row, clock): &(PlacedRow, _)| (row.who.clone(), row.key.clone(), row.value.clone(), row.time_ns, *clock);
+            |(row, clock): &(Row, _)| (row.who.clone(), row.key.clone(), row.value.clone(), row.time_ns, *clock);
         if template
             .parsed
             .rows
@@ -174,7 +180,7 @@ impl Content {
     }
 
     /// Replaces the content of a template. A value that the template does not have stays out.
-    fn fill(self, at: Place, parsed: &mut ParsedRow) {
+    fn fill(self, at: Position, parsed: &mut ParsedRow) {
         let [key, value, expected] = self.data;
         for ((row, clock), time) in parsed.rows.iter_mut().zip(self.times) {
             row.at = at;

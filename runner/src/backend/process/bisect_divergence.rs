@@ -59,13 +59,9 @@ pub const PAST_REVISION: i64 = 3;
 /// A request, and the member that it is sent to.
 pub type NodeRequest = (NodeId, Call);
 
-/// Narrows a difference down; none if it does not occur again or the time is over.
-pub async fn narrow(system: &System, dir: &Path, events: &[Event], agreement: &Agreement) -> Option<MinimalRepro> {
-    narrow_with(system, dir, events, agreement, &|_, _| {}).await
-}
-
-/// Like [`narrow`]; calls `progress` with the number of each request that is sent again, and with how many there are.
-pub async fn narrow_with(
+/// Narrows a difference down; none if it does not occur again or the time is over. Calls `progress` with the number of each
+/// request that is sent again, and with how many there are.
+pub async fn narrow(
     system: &System,
     dir: &Path,
     events: &[Event],
@@ -400,15 +396,6 @@ impl FreshCluster {
         })
     }
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::MinimalRepro as Small;
-
-/// Former name of [`NodeRequest`].
-#[deprecated(note = "renamed to `NodeRequest`")]
-pub type Asked = NodeRequest;
 
 #[cfg(test)]
 mod tests {

@@ -11,7 +11,6 @@ use tribunal_nemesis::triggers::Triggers;
 use tribunal_workload::FaultyClient;
 use tribunal_workload::definition::Demand;
 use tribunal_world::{TaskLost, World};
-use tribunal_world_process::cluster::StartOptions;
 use tribunal_world_process::{
     Cluster, ClusterConfig, ClusterTarget, Harness, ProcessWorld, System, ToolEnv, WorldError,
 };
@@ -22,7 +21,7 @@ use crate::checks::agreement::MinimalRepro;
 use crate::checks::evidence;
 use crate::checks::evidence::Snapshots;
 use crate::checks::load::{NodeThreads, SAMPLE_INTERVAL};
-use crate::checks::observations::{Measurements, Observations};
+use crate::checks::observations::Observations;
 use crate::config::spec::{OptionalFeature, RunSpec};
 use crate::config::{BoxClient, ClientContext, Node};
 use crate::execution::bursts::LoadControl;
@@ -36,7 +35,7 @@ use crate::support::threads::run_blocking;
 use crate::support::waiting::{unless_stopped, with_timeout};
 
 /// Starts the cluster, runs the phases and shuts it down. A failure to start or stop is recorded as a harness error.
-pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, Measurements) {
+pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
     let spec = run.spec;
     let dir = run.dir.path();
     let mut seen = Observations::default();
@@ -56,24 +55,25 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
         upgrade_to: spec.cluster.upgrade_to.clone(),
         // The verdict decides later whether the data is kept.
         keep_data: true,
+        network: spec.cluster.network,
+        lacks_private_network: spec
+            .unavailable
+            .iter()
+            .any(|one| one.request == OptionalFeature::PrivateNetwork),
+        built_in: run.built_in.map(|active| Arc::clone(&active.client)),
+        etcd_flags: spec.config.etcd_flag.clone(),
+        workload: Some(spec.clients.workload.name().to_owned()),
+        disturbs_member_changes: spec.checks.extensions.search.tolerates_member_changes,
         ..ClusterConfig::new(system.clone(), spec.cluster.nodes, dir)
     };
-    let built_in = run.built_in.map(|active| Arc::clone(&active.client));
-    let mut unavailable = spec.unavailable.iter();
-    let options = StartOptions::default()
-        .client(built_in)
-        .lacks_private_network(unavailable.any(|one| one.request == OptionalFeature::PrivateNetwork))
-        .workload(spec.clients.workload.name())
-        .disturbs_member_changes(spec.checks.extensions.search.tolerates_member_changes)
-        .etcd_flags(spec.config.etcd_flag.clone());
 
-    let start = Cluster::start_with(config, spec.cluster.network, Arc::new(run.recorder.clone()), options);
+    let start = Cluster::start(config, Arc::new(run.recorder.clone()));
     let start = with_notices(start, |line| run.progress.notice(line));
     let cluster = match unless_stopped(run.stop, monitor_cluster(run, None, start)).await {
         Some(Ok(cluster)) => cluster,
         // The harness already has this error.
         Some(Err(WorldError::PortTaken { .. })) if Harness::current().has_failed() => {
-            return (seen, Measurements::default());
+            return seen;
         }
         Some(Err(error)) => {
             let overload = run
@@ -85,30 +85,24 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
             // It may quote a log in which a node prints its arguments.
             let error = system.file().map(|file| file.hide_secrets(&error)).unwrap_or(error);
             seen.harness_errors.push(error);
-            return (seen, Measurements::default());
+            return seen;
         }
         // The run was interrupted. Dropping the future has stopped the nodes that had started.
-        None => return (seen, Measurements::default()),
+        None => return seen,
     };
     seen.started = true;
     run.announce_setup();
 
     let refined = run.refined_spec();
     let phases = run_phases(&cluster, ActiveRun { spec: &refined, ..run }, &mut seen);
-    let probed = monitor_cluster(run, Some(&cluster), phases).await;
+    monitor_cluster(run, Some(&cluster), phases).await;
     let hide = |text: &str| redact(text, system.file());
-    let mut measured = Measurements {
-        exits: Vec::from_iter(cluster.crashes().into_iter().map(|exit| exit.redacted(hide))),
-        power_losses: cluster.power_losses(),
-        nodes_without_files: cluster.nodes_without_files(),
-        files_outside_data: if spec.cluster.has_volatile_disks {
-            cluster.files_outside_data()
-        } else {
-            [].into()
-        },
-        ..probed
-    };
-
+    seen.exits = Vec::from_iter(cluster.crashes().into_iter().map(|exit| exit.redacted(hide)));
+    seen.power_losses = cluster.power_losses();
+    seen.nodes_without_files = cluster.nodes_without_files();
+    if spec.cluster.has_volatile_disks {
+        seen.files_outside_data = cluster.files_outside_data();
+    }
     seen.troubles = cluster.troubles().all();
     seen.unexpected_exits = cluster.unexpected_exits().iter().map(ToString::to_string).collect();
     seen.add_harness_errors(Vec::from_iter(cluster.exit_caused_by_disk()));
@@ -124,10 +118,10 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
     if has_evidence {
         let (property, finding) = evidence::check_acknowledged_writes(dir);
         seen.acknowledged = Some(crate::output::property(&property));
-        measured.unproved_write = finding;
+        seen.unproved_write = finding;
     }
     seen.snapshots = compacts_raft_logs(system, spec).then(|| Snapshots::count(dir));
-    (seen, measured)
+    seen
 }
 
 /// Awaits `future`, and meanwhile samples the load of the machine and ends the run at a crash if it should.
@@ -177,7 +171,7 @@ fn has_crashed_majority(run: ActiveRun<'_>, cluster: &Cluster) -> bool {
     voters.len() > 2 && crashed * 2 >= voters.len() && !run.spec.checks.outlasts_crashes
 }
 
-async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observations) -> Measurements {
+async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observations) {
     let mut world = TestWorld {
         spec: run.spec,
         cluster,
@@ -190,7 +184,7 @@ async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observatio
     let triggers = RunningTriggers::start(run, cluster, |fault, node| target.may_hit(fault, node));
     world.triggers = triggers.as_ref().map(RunningTriggers::nemesis_handle);
 
-    let measured = match prepare_workload(run.spec).await {
+    match prepare_workload(run.spec).await {
         Ok(()) => {
             let mut phases = PhaseRunner::new(run, &world);
             phases.load = Some(Arc::clone(&world.load));
@@ -204,21 +198,19 @@ async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observatio
                 std::future::pending().await
             };
             tokio::select! {
-                measured = phases.run(run.schedule, seen) => measured,
+                () = phases.run(run.schedule, seen) => {}
                 never = tour => never,
             }
         }
         Err(error) => {
             seen.harness_errors.push(error.to_string());
             run.stop.store(true, Ordering::SeqCst);
-            Measurements::default()
         }
-    };
+    }
 
     if let Some(Err(error)) = triggers.map(|triggers| triggers.finish(run.dir.path())) {
         seen.harness_errors.push(error.to_string());
     }
-    measured
 }
 
 /// Returns true if the nodes make snapshots and purge their logs in this run, and record that they do.
@@ -260,7 +252,7 @@ pub(super) async fn find_diverging_request(
     let events = jsonl::read(&dir.join("history.jsonl")).ok()?;
     let progress = |request, of| run.progress.narrowed(run.recorder.elapsed(), request, of);
     let _scratch = ScratchDir(dir.join(narrow::FOLDER));
-    narrow::narrow_with(system, dir, &events, agreement, &progress).await
+    narrow::narrow(system, dir, &events, agreement, &progress).await
 }
 
 /// A directory that is removed when this is dropped, also after an interruption.

@@ -20,11 +20,9 @@ use tribunal_world_process::network::PRIVATE_FAULTS;
 use tribunal_world_process::system::file::{ApiSettings, ClientKind, Nodes, Route, StatusChecks};
 use tribunal_world_process::{ClusterConfig, DiskMode, NetworkMode, System, SystemFile, helper};
 
-#[cfg(feature = "bundled")]
-pub(crate) use self::cluster::compacts_raft_logs;
 use super::{BackendDriver, command_for_run_dir, directory_name};
 use crate::checks::agreement::MinimalRepro;
-use crate::checks::observations::{Measurements, Observations};
+use crate::checks::observations::Observations;
 use crate::config::capabilities::{
     BackendFeature, Capabilities, DiskModel, Leadership, ReplicaComparison, SystemTraits,
 };
@@ -124,10 +122,10 @@ impl BackendDriver for System {
         extensions.register(registry);
 
         let first_custom = extensions.workload_names().next();
-        let first_listed = file.functions_by_name().first().map(|(name, _)| *name);
+        let first_listed = file.default_workload().map(|workload| workload.name());
         let of_api = details.api.as_ref().map(|api| api.options.workload.as_str());
         let workload = of_api.or(first_listed).or(first_custom);
-        let workload = workload.unwrap_or(file.default_workload().name());
+        let workload = workload.unwrap_or(tribunal_workload::Workload::Register.name());
         config.workload.get_or_insert_with(|| workload.to_owned());
 
         // A file that chooses its own faults still gets the probes of its promise.
@@ -246,7 +244,7 @@ impl BackendDriver for System {
         prepared.map_err(RunError::write(dir))
     }
 
-    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Measurements)> {
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, Observations> {
         Box::pin(cluster::run(self, run))
     }
 
@@ -298,14 +296,11 @@ impl BackendDriver for System {
         let mut commands = Vec::new();
         // A test in Rust may have parts that the command line does not know.
         if spec.record.command.is_none() {
-            // `run --from` starts a program only if the command line names it.
+            // `rerun` starts a program only if the command line names it.
             let system = spec.record.flags.get("system");
             let system = system.filter(|system| Self::names_program(system));
             let system = system.map_or_else(String::new, |system| format!(" --system {}", shell_word(system)));
-            commands.push(format!(
-                "{}{system} --repeat 10",
-                command_for_run_dir("run --from", dir)
-            ));
+            commands.push(format!("{}{system} --repeat 10", command_for_run_dir("rerun", dir)));
             commands.push(command_for_run_dir("check", dir));
         }
         commands.push(spec.record.command());
@@ -335,7 +330,7 @@ impl BackendDriver for System {
 }
 
 fn fill_traits_from_file(file: &SystemFile, traits: &mut SystemTraits) {
-    if let ClientKind::Command(..) = file.client {
+    if !matches!(file.client, ClientKind::Etcd(_)) {
         traits.protocol = Protocol::Messages;
     }
     traits.has_configured_client = true;
@@ -361,16 +356,14 @@ fn fill_traits_from_file(file: &SystemFile, traits: &mut SystemTraits) {
         _ if details.has_status() => details.status_checks(),
         _ => StatusChecks::NONE,
     };
-    let more_guarantees = details.more_guarantees().to_vec();
     traits.value_bytes = details.value_bytes();
     traits.node_names = details.compose.map(|compose| compose.services).unwrap_or_default();
-    for (workload, functions) in file.functions_by_name() {
-        traits.functions.insert(workload.to_owned(), functions);
+    for (workload, functions) in file.functions() {
+        traits.functions.insert(workload.to_string(), functions.clone());
     }
     for (workload, model) in &file.guarantees {
         traits.guarantees.insert(workload.to_string(), model.clone());
     }
-    traits.guarantees.extend(more_guarantees);
     traits.read_share = details.read_share;
     traits.leadership = match file.leader.is_some() || traits.has_status {
         true => Leadership::Named,

@@ -244,11 +244,6 @@ fn format_txn_condition(condition: &pb::Compare) -> String {
     format!("{target}({}) {sign} {}", go_string(&condition.key), go_string(&operand))
 }
 
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::EtcdBinary as Tested;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,6 +2,7 @@
 
 pub mod record;
 pub mod run;
+mod stored;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +18,7 @@ use tribunal_world_process::System;
 use tribunal_world_simulation::{ABILITIES, swarm};
 
 use super::{BackendDriver, NO_TRIGGERS, command_for_run_dir};
-use crate::checks::observations::{Measurements, Observations};
+use crate::checks::observations::Observations;
 use crate::config::capabilities::{BackendFeature, Capabilities, Defaults, DiskModel, ReplicaComparison, SystemTraits};
 use crate::config::settings::values::PerNode;
 use crate::config::spec::RunSpec;
@@ -78,7 +79,7 @@ pub(super) fn resolve_simulation_settings(system: &System, config: &RunConfig, s
         "only the bundled store can be simulated; remove --system or --world"
     );
     Ok(Simulated {
-        defects: planted::parse_simulated(&config.defect)?,
+        defects: planted::parse(&config.defect)?,
         weather: swarm::environment(seed),
         kept: None,
         schedule: None,
@@ -132,12 +133,12 @@ impl BackendDriver for Simulated {
         saved.map_err(RunError::write(path))
     }
 
-    fn run_cluster<'a>(&'a self, _run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Measurements)> {
+    fn run_cluster<'a>(&'a self, _run: ActiveRun<'a>) -> LocalBoxFuture<'a, Observations> {
         let seen = Observations {
             harness_errors: vec!["a simulation does not run on processes; use `Test::run`".to_owned()],
             ..Observations::default()
         };
-        Box::pin(async { (seen, Measurements::default()) })
+        Box::pin(async { seen })
     }
 
     /// The files of a simulated run depend only on its settings, not on where or when it is written. Only a run that
@@ -155,14 +156,17 @@ impl BackendDriver for Simulated {
 fn draw_schedule(spec: &RunSpec) -> Schedule {
     let mix = swarm::faults(spec.seed, &spec.nemesis.kinds);
     let rare_points = points::ALL.iter().filter(|point| point.is_rare);
-    let faults = draw(&Plan {
-        kinds: mix.kinds,
-        tracks: mix.tracks,
-        interval: spec.config.nemesis_interval.or(Some(mix.interval)),
-        points: points::ALL.iter().map(|point| point.name.to_owned()).collect(),
-        rare_points: rare_points.map(|point| point.name.to_owned()).collect(),
-        ..crate::config::nemesis::schedule::nemesis_plan(spec)
-    });
+    let faults = draw(
+        &Plan {
+            kinds: mix.kinds,
+            tracks: mix.tracks,
+            interval: spec.config.nemesis_interval.or(Some(mix.interval)),
+            points: points::ALL.iter().map(|point| point.name.to_owned()).collect(),
+            rare_points: rare_points.map(|point| point.name.to_owned()).collect(),
+            ..crate::config::nemesis::schedule::nemesis_plan(spec)
+        },
+        &[],
+    );
     match spec.nemesis.kinds.contains(&FaultKind::Compact) {
         true => together([faults, swarm::upkeep(spec.seed, spec.time_limit)]),
         false => faults,

@@ -10,11 +10,8 @@ use anyhow::{Context as _, bail};
 use tribunal_history::{Manifest, Record as _, RecordError, Schedule, SimulatedPlan};
 use tribunal_workload::Workload;
 
-use super::Simulated;
+use super::{Simulated, stored};
 use crate::backend::{Backend, BackendDriver as _, Test};
-#[doc(hidden)]
-pub use crate::compat::record::*;
-use crate::config::resolve::partial_partitions;
 use crate::config::settings::values::WorldName;
 use crate::config::spec::RunSpec;
 use crate::config::{Registry, RunConfig, planted};
@@ -85,12 +82,10 @@ impl Test {
 impl Simulated {
     pub(crate) fn to_replay_record(&self, spec: &RunSpec, schedule: &Schedule) -> Option<SimulatedPlan> {
         let workload: Workload = spec.clients.workload.name().parse().ok()?;
-        let mut defects: Vec<String> = self.defects.iter().map(ToString::to_string).collect();
-        defects.extend(planted::partition_defect(&spec.config.defect).map(|defect| defect.to_string()));
         Some(SimulatedPlan {
             program: program(),
             seed: spec.seed,
-            defects,
+            defects: self.defects.iter().map(ToString::to_string).collect(),
             workload: workload.to_string(),
             nodes: spec.cluster.nodes,
             clients: spec.clients.count,
@@ -106,6 +101,7 @@ impl Simulated {
             weather: self.weather.clone(),
             kept: self.kept.clone(),
             schedule: schedule.clone(),
+            partial_partitions: spec.config.partial_partitions,
         })
     }
 }
@@ -119,7 +115,7 @@ fn settings_from_record(record: &SimulatedPlan) -> anyhow::Result<Simulated> {
             program()
         );
     }
-    let defects = planted::parse_simulated(&record.defects)?;
+    let defects = planted::parse(&record.defects)?;
     for (name, value, possible) in bounded_fields(record) {
         if !possible.contains(&value) {
             let (first, last) = possible.into_inner();
@@ -201,7 +197,7 @@ pub fn load(dir: &Path) -> anyhow::Result<SimulatedPlan> {
             tribunal = crate::support::program::program()
         );
     }
-    Ok(saved?)
+    stored::upgrade_plan(saved?, dir)
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -215,18 +211,9 @@ fn millis(duration: Duration) -> u64 {
 pub fn load_test(dir: &Path) -> anyhow::Result<Test> {
     let saved = load(dir)?;
 
-    // The released record has no field for this flag. A record that was copied without its manifest has no partitions.
-    let manifest = dir
-        .join("run.json")
-        .exists()
-        .then(|| Manifest::load_within(dir, "run.json"));
-    let flags = manifest
-        .transpose()?
-        .map(|manifest| manifest.config)
-        .unwrap_or_default();
     let config = RunConfig {
         world: WorldName::Simulation,
-        partial_partitions: flags.contains_key(partial_partitions::FLAG),
+        partial_partitions: saved.partial_partitions,
         seed: Some(saved.seed),
         ..RunConfig::default()
     };

@@ -3,7 +3,6 @@
 //! The run is a function of its settings and its seed. Its history, its trace and everything in its directory but `run.json` are the
 //! same bytes whenever and wherever it is run, by one version of the program.
 
-use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,11 +18,8 @@ use super::record;
 use crate::backend::{Backend, Test, files};
 use crate::checks::history::CheckedHistory;
 use crate::checks::load::MachineLoad;
-use crate::checks::observations::{FaultyCode, Measurements, Observations};
+use crate::checks::observations::{FaultyCode, Observations};
 use crate::checks::run::FinishedRun;
-#[doc(hidden)]
-pub use crate::compat::simulated::*;
-use crate::config::planted;
 use crate::execution::phases::{PhaseRunner, partial_partitions};
 use crate::execution::recorder::{ClosedRecording, Recorder};
 use crate::execution::{Progress, Quiet, Stage};
@@ -39,7 +35,7 @@ const SLICE: Duration = Duration::from_secs(1);
 const SLACK: Duration = Duration::from_secs(300);
 
 /// The result of a simulation, without its history.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct SimulationResult {
     /// Observations of the runner.
     pub seen: Observations,
@@ -50,7 +46,7 @@ pub struct SimulationResult {
 }
 
 /// The result of a run that left nothing on disk.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct InMemoryRun {
     /// The report; its directory does not exist.
     pub report: Report,
@@ -89,7 +85,7 @@ pub fn run_test(
         progress,
         ..RunOptions::new(interrupted)
     };
-    let (ended, measured) = simulate(test, &schedule, &mut simulation, &recorder, options);
+    let ended = simulate(test, &schedule, &mut simulation, &recorder, options);
     // The simulation is not needed any more, and the next steps take as much memory.
     drop(simulation);
     let path = dir.path().join(record::TRACE_FILE);
@@ -99,7 +95,6 @@ pub fn run_test(
         spec: &test.spec,
         schedule: &schedule,
         seen: &ended.seen,
-        measured: &measured,
         load: &MachineLoad::default(),
     };
     let report = files::check_and_report(test, &dir, &recorder, finished, policy, progress)?;
@@ -127,7 +122,7 @@ pub(crate) fn render_in_memory(
     let mut simulation = new_simulation(test, options.keep_trace);
     let recorder = Recorder::in_memory(Box::new(harness_clock(&simulation)), test.spec.total_clients());
     let progress = options.progress;
-    let (ended, measured) = simulate(test, &schedule, &mut simulation, &recorder, options);
+    let ended = simulate(test, &schedule, &mut simulation, &recorder, options);
     drop(simulation);
     progress.stage(Stage::Check);
     recorder.phase(Phase::End);
@@ -140,14 +135,13 @@ pub(crate) fn render_in_memory(
         spec: &test.spec,
         schedule: &schedule,
         seen: &ended.seen,
-        measured: &measured,
         load: &MachineLoad::default(),
     };
     let results = test.evaluate(Path::new(""), finished, checked);
     let sources = Sources {
         cluster: Some(ClusterTraces {
             events: &events,
-            statuses: &measured.statuses,
+            statuses: &ended.seen.statuses,
             checks: test.spec.system.status_checks,
         }),
         ..Sources::default()
@@ -163,7 +157,7 @@ pub(crate) fn run_with_observer(test: &Test, interrupted: &AtomicBool, observer:
         observer: Some(observer),
         ..RunOptions::new(interrupted)
     };
-    simulate(test, &test.schedule(), &mut simulation, &recorder, options).0
+    simulate(test, &test.schedule(), &mut simulation, &recorder, options)
 }
 
 /// The options of a run in virtual time.
@@ -223,7 +217,7 @@ fn simulate(
     simulation: &mut Simulation,
     recorder: &Recorder,
     options: RunOptions<'_>,
-) -> (SimulationResult, Measurements) {
+) -> SimulationResult {
     let RunOptions {
         progress,
         interrupted,
@@ -247,9 +241,7 @@ fn simulate(
     let simulator = simulation.world();
     let stop = Arc::new(AtomicBool::new(false));
     progress.stage(Stage::Start);
-    let world = SimulationWorld::boot_heard(&simulator, &cluster, Arc::new(recorder.clone()), observer);
-    world.plant_timing_defect(planted::partition_defect(&spec.config.defect));
-    let measured = Cell::new(Measurements::default());
+    let world = SimulationWorld::boot(&simulator, &cluster, Arc::new(recorder.clone()), observer);
     let running = async {
         let mut seen = Observations::default();
         match world.ready().await {
@@ -265,7 +257,7 @@ fn simulate(
                     ends_workload: &stop,
                     progress,
                 };
-                measured.set(phases.run(schedule, &mut seen).await);
+                phases.run(schedule, &mut seen).await;
             }
             Err(error) => seen.harness_errors.push(format!("the system did not start: {error}")),
         }
@@ -333,8 +325,12 @@ fn simulate(
     seen.faulty_code = Some(simulator.findings().0.iter().map(faulty_code).collect());
     seen.interrupted = interrupted.load(Ordering::SeqCst);
     seen.is_cut_short = seen.interrupted || !seen.harness_errors.is_empty();
+    seen.exits = world.crashes();
+    seen.statuses = recorder.with_statuses(std::mem::take);
+    seen.panic_cause = simulator.findings().0.first().map(panic_cause);
+
     let digest = simulation.digest();
-    let result = SimulationResult {
+    SimulationResult {
         seen,
         summary: TraceSummary {
             hash: format!("{:032x}", digest.hash),
@@ -343,14 +339,7 @@ fn simulate(
             counters: world.counters(),
         },
         trace: simulation.trace(),
-    };
-    let measured = Measurements {
-        exits: world.crashes(),
-        statuses: recorder.with_statuses(std::mem::take),
-        panic_cause: simulator.findings().0.first().map(panic_cause),
-        ..measured.take()
-    };
-    (result, measured)
+    }
 }
 
 fn panic_cause(finding: &tribunal_simulation::Finding) -> Cause {

@@ -6,17 +6,15 @@
 use std::collections::BTreeSet;
 
 use itertools::Itertools as _;
-use tribunal_history::campaign::{CampaignRun, Failure, SeenFailure};
+use tribunal_history::campaign::{CampaignRun, SeenFailure};
 use tribunal_history::crash::CrashCause;
-use tribunal_history::{FaultKind, Property, Report};
+use tribunal_history::{FaultKind, Property};
 use tribunal_reports::{EXCEPTIONS_PROPERTY, outage};
 
 use super::record::RunRecord;
 use crate::checks::liveness::UNREADABLE_KEY;
-use crate::output::{Course, RenderedTest, SurvivedException};
-use crate::verdict::{
-    Assessed, BuiltInProperty, Cause, FailureId, NO_ERROR, WORDS_SHOWN, identify_failures, stable_words,
-};
+use crate::output::{Course, SurvivedException};
+use crate::verdict::{Assessed, BuiltInProperty, Cause, FailureId, NO_ERROR, WORDS_SHOWN, stable_words};
 
 /// The text between two exits in the detail of the property `no-crash`.
 const EXIT_SEPARATOR: &str = " · ";
@@ -67,29 +65,6 @@ pub(crate) fn read_run(run: &CampaignRun) -> RunRecord {
         ..Course::default()
     };
     RunRecord::with_results(run.clone(), run.properties.iter().map(read_property).collect(), course)
-}
-
-/// Returns the failures of a run with the faults `nemesis`, each once. A report says less about a crash than a campaign
-/// knows, so an ID may lack its last parts.
-pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
-    let mut properties = report.properties.iter().map(read_property).collect_vec();
-    for property in &mut properties {
-        let finding = report.findings.iter().find(|finding| finding.property == property.id());
-        if outage::PROPERTIES.contains(&property.id()) && property.causes().is_empty() {
-            property.set_causes(vec![Cause::of_error(finding.and_then(outage::cause))]);
-        } else if let Some(promise) = finding.and_then(|finding| promise_in(&finding.sentence)) {
-            property.amend(|violation| violation.with_promise(promise));
-        }
-    }
-
-    let test = RenderedTest {
-        lanes: Vec::new(),
-        failures: identify_failures(&properties, &report.findings, &[]),
-        report: report.clone(),
-        properties,
-        course: Course::default(),
-    };
-    RunRecord::new(test, nemesis, String::new()).failures
 }
 
 fn promise_in(sentence: &str) -> Option<&'static str> {
@@ -250,4 +225,4 @@ fn is_only_faults(part: &str) -> bool {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -3,12 +3,38 @@ use std::collections::BTreeMap;
 use tribunal_history::campaign::CampaignSummary;
 use tribunal_history::crash::{NodeExit, Termination};
 use tribunal_history::{Incarnation, NodeId, Outcome};
-use tribunal_reports::campaign::RecordedRates;
 
 use super::*;
 use crate::batch::summary::tests::{plan, run, summary};
 use crate::batch::summary::{Comparison, Tally};
+use crate::output::RenderedTest;
+use crate::verdict::identify_failures;
 use crate::verdict::outcome::ExitPolicy;
+use tribunal_history::Report;
+use tribunal_history::campaign::Failure;
+
+/// Returns the failures of a run with the faults `nemesis`, each once. A report says less about a crash than a campaign
+/// knows, so an ID may lack its last parts.
+pub(crate) fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
+    let mut properties = report.properties.iter().map(read_property).collect_vec();
+    for property in &mut properties {
+        let finding = report.findings.iter().find(|finding| finding.property == property.id());
+        if outage::PROPERTIES.contains(&property.id()) && property.causes().is_empty() {
+            property.set_causes(vec![Cause::of_error(finding.and_then(outage::cause))]);
+        } else if let Some(promise) = finding.and_then(|finding| promise_in(&finding.sentence)) {
+            property.amend(|violation| violation.with_promise(promise));
+        }
+    }
+
+    let test = RenderedTest {
+        lanes: Vec::new(),
+        failures: identify_failures(&properties, &report.findings, &[]),
+        report: report.clone(),
+        properties,
+        course: Course::default(),
+    };
+    RunRecord::new(test, nemesis, String::new()).failures
+}
 
 const SHORT_READ: &str = "thread 'main' panicked at src/wal/mod.rs:10:5:\nshort read";
 const MOVED_BACK: &str = "thread 'main' panicked at src/raft/mod.rs:77:9:\ncommit index moved backwards";
@@ -35,31 +61,26 @@ fn crashing(output: &str) -> RunRecord {
     failing(&id.to_string(), Some(exit.cause()))
 }
 
-fn tally(
-    run: &RunRecord,
-    accepted: &[&str],
-    baseline: Option<&(CampaignSummary, RecordedRates)>,
-) -> (CampaignSummary, RecordedRates) {
+fn tally(run: &RunRecord, accepted: &[&str], baseline: Option<&CampaignSummary>) -> CampaignSummary {
     let plan = plan(&Vec::from_iter(accepted.iter().map(|entry| (*entry, "2999-01-01"))));
     let mut tally = Tally::new(&plan);
-    tally.baseline_rates = baseline.map(|(_, rates)| rates.clone()).unwrap_or_default();
-    tally.add_record(run);
+    tally.add(run);
 
     let comparison = Comparison {
-        baseline: baseline.map(|(summary, _)| summary),
+        baseline,
         only_new: true,
         today: "2027-01-01",
         policy: &ExitPolicy::default(),
     };
-    tally.finish_with_rates(&comparison, Vec::new(), false)
+    tally.finish(&comparison, Vec::new(), false)
 }
 
 /// Returns true if a failure that an earlier release has recorded excuses this run.
 fn is_known(id: &str, sentence: &str, now: &RunRecord) -> bool {
     let mut old = run(1, &[id], Outcome::Pass);
     old.failures[0].sentence = sentence.to_owned();
-    let baseline = (summary(&plan(&[]), &[old], None), RecordedRates::default());
-    tally(now, &[], Some(&baseline)).0.exit_code == 0
+    let baseline = summary(&plan(&[]), &[old], None);
+    tally(now, &[], Some(&baseline)).exit_code == 0
 }
 
 #[test]
@@ -108,7 +129,7 @@ fn earlier_outage_does_not_excuse_an_unreadable_key() {
 #[test]
 fn current_id_is_never_read_as_an_earlier_one() {
     let baseline = tally(&crashing("KeyError: 'term'"), &[], None);
-    let codes = ["KeyError: 'term'", KEY_ERROR].map(|now| tally(&crashing(now), &[], Some(&baseline)).0.exit_code);
+    let codes = ["KeyError: 'term'", KEY_ERROR].map(|now| tally(&crashing(now), &[], Some(&baseline)).exit_code);
     assert_eq!(codes, [0, 1]);
 }
 
@@ -122,7 +143,7 @@ fn accepted_entry_covers_only_the_crashes_that_it_names() {
         ("no-crash/keyerror-term/pause", KEY_ERROR, DISK_ERROR),
         ("no-crash/mod_rs", SHORT_READ, KEY_ERROR),
     ] {
-        let codes = [same, other].map(|output| tally(&crashing(output), &[entry], None).0.exit_code);
+        let codes = [same, other].map(|output| tally(&crashing(output), &[entry], None).exit_code);
         assert_eq!(codes, [0, 1], "{entry}");
     }
 }

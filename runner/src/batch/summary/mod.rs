@@ -11,15 +11,14 @@ pub(crate) mod tests;
 use std::collections::BTreeMap;
 
 use itertools::Itertools as _;
-use tribunal_history::campaign::{CampaignPlan, CampaignRun, CampaignSummary, CaseSummary, FailureStatus, SeenFailure};
+use tribunal_history::campaign::{CampaignPlan, CampaignSummary, CaseSummary, FailureStatus, SeenFailure};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::text::listed;
 use tribunal_history::{Outcome, PropertyClass};
-use tribunal_reports::campaign::{RecordedRates, is_regressed};
+use tribunal_reports::campaign::is_regressed;
 use tribunal_reports::{failure, plural};
 
 use self::status::{FailureKey, TrackedFailure};
-use super::earlier;
 use super::plan::{is_exploration, is_saved_test};
 use super::rate::Chances;
 use super::record::RunRecord;
@@ -43,7 +42,6 @@ pub struct Tally<'p> {
     /// Those sums, once all runs were added.
     properties: Vec<Vec<Assessed>>,
     chances: Vec<Chances>,
-    pub(super) baseline_rates: RecordedRates,
     failures: BTreeMap<FailureKey, TrackedFailure>,
     pub(super) allowed: Vec<CoverageGap>,
     /// For a search: the coverage of all tests together, and the words for its untested faults.
@@ -89,7 +87,6 @@ impl<'p> Tally<'p> {
             sums: vec![PropertySum::default(); cases.len()],
             properties: Vec::new(),
             chances: vec![Chances::default(); cases.len()],
-            baseline_rates: RecordedRates::default(),
             cases,
             failures: BTreeMap::new(),
             allowed: Vec::new(),
@@ -103,12 +100,7 @@ impl<'p> Tally<'p> {
         self.search = Some((coverage, untested_faults));
     }
 
-    /// Adds a run.
-    pub fn add(&mut self, run: &CampaignRun) {
-        self.add_record(&earlier::read_run(run));
-    }
-
-    pub(crate) fn add_record(&mut self, run: &RunRecord) {
+    pub(crate) fn add(&mut self, run: &RunRecord) {
         let case = &mut self.cases[run.case];
         case.runs += 1;
         case.failing += u64::from(!run.failures.is_empty());
@@ -129,16 +121,7 @@ impl<'p> Tally<'p> {
     }
 
     /// Returns the summary of the campaign. `problems` describes the results that are missing or could not be read.
-    pub fn finish(self, comparison: &Comparison<'_>, problems: Vec<String>, interrupted: bool) -> CampaignSummary {
-        self.finish_with_rates(comparison, problems, interrupted).0
-    }
-
-    pub(super) fn finish_with_rates(
-        mut self,
-        comparison: &Comparison<'_>,
-        problems: Vec<String>,
-        interrupted: bool,
-    ) -> (CampaignSummary, RecordedRates) {
+    pub fn finish(mut self, comparison: &Comparison<'_>, problems: Vec<String>, interrupted: bool) -> CampaignSummary {
         let runs: u64 = self.cases.iter().map(|case| case.runs).sum();
         let planned: u64 = self.cases.iter().map(|case| case.planned).sum();
         for (case, sum) in self.cases.iter_mut().zip(&self.sums) {
@@ -159,8 +142,7 @@ impl<'p> Tally<'p> {
         verdicts.extend_from_slice(&coverage);
         let outcome = decide(&verdicts, interrupted);
 
-        let mut rates = RecordedRates::default();
-        rates.rates = failures.iter().map(|seen| seen.rate.clone()).collect();
+        let rates = failures.iter().map(|seen| seen.rate.clone()).collect();
         let failures: Vec<SeenFailure> = failures.into_iter().map(|seen| seen.failure).collect();
         let mut headline = format!(
             "{} · {}",
@@ -177,7 +159,7 @@ impl<'p> Tally<'p> {
         if !problems.is_empty() && !failures.iter().any(|failure| failure.counts) {
             headline = format!("{}; {headline}", problems[0]);
         }
-        let summary = CampaignSummary {
+        CampaignSummary {
             name: self.plan.name.clone(),
             block: self.plan.block,
             shard: self.plan.shard,
@@ -193,8 +175,8 @@ impl<'p> Tally<'p> {
             failures,
             cases: self.cases,
             problems,
-        };
-        (summary, rates)
+            rates,
+        }
     }
 
     fn all_coverage_properties(&self) -> Vec<Assessed> {
@@ -364,8 +346,3 @@ pub fn system_of(flags: &[String]) -> &str {
 pub fn today() -> String {
     jiff::Timestamp::now().strftime("%Y-%m-%d").to_string()
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::Comparison as Against;

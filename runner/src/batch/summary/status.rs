@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use tribunal_checker::raft::{Auditor, Scope};
+use tribunal_history::campaign::RecordedRate;
 use tribunal_history::campaign::{CampaignSummary, FailingRun, Failure, FailureStatus, SeenFailure};
 use tribunal_history::{AnomalyClass, PropertyClass};
-use tribunal_reports::campaign::RecordedRate;
 
 use super::{Comparison, EXAMPLES_MAX, Tally};
 use crate::batch::earlier::FormerIds;
@@ -180,9 +180,8 @@ impl Tally<'_> {
     /// Returns a failure of the baseline, with the names that its system and its cases have now.
     fn without_runs(&self, before: &SeenFailure, baseline: &CampaignSummary) -> TrackedFailure {
         let system = current_system(&before.system, &baseline.cases, &self.cases);
-        let mut rate = self
-            .baseline_rates
-            .of(before)
+        let mut rate = baseline
+            .rate_of(before)
             .cloned()
             .unwrap_or_else(|| rate::estimate(before, baseline));
         rate.cases = rate::current_cases(&rate.cases, system, &baseline.cases, &self.cases);

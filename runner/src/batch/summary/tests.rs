@@ -1,6 +1,9 @@
 use tribunal_history::campaign::{Accepted, CampaignCase, Failure, Shard};
 
+use tribunal_history::campaign::CampaignRun;
+
 use super::*;
+use crate::batch::earlier::read_run;
 use crate::batch::matching::unused_acceptances;
 use crate::verdict::outcome::FailOn;
 
@@ -74,7 +77,7 @@ pub(crate) fn summary(
     baseline: Option<&CampaignSummary>,
 ) -> CampaignSummary {
     let mut tally = Tally::new(plan);
-    runs.iter().for_each(|run| tally.add(run));
+    runs.iter().for_each(|run| tally.add(&read_run(run)));
     let comparison = Comparison {
         baseline,
         only_new: false,
@@ -154,22 +157,21 @@ fn failures_sharing_symptom_are_grouped_without_hiding_new_ones() {
 
 /// Runs a campaign with `--only-new` for each list of runs, with the one before as its baseline. Returns the last.
 fn after_nights(mut plan: CampaignPlan, nights: &[Vec<CampaignRun>]) -> CampaignSummary {
-    let mut last: Option<(CampaignSummary, RecordedRates)> = None;
+    let mut last: Option<CampaignSummary> = None;
     for (number, runs) in nights.iter().enumerate() {
         plan.started = format!("night {number}");
-        let (baseline, rates) = last.unzip();
+        let baseline = last;
         let mut tally = Tally::new(&plan);
-        tally.baseline_rates = rates.unwrap_or_default();
-        runs.iter().for_each(|run| tally.add(run));
+        runs.iter().for_each(|run| tally.add(&read_run(run)));
         let comparison = Comparison {
             baseline: baseline.as_ref(),
             only_new: true,
             today: "2026-12-21",
             policy: &ExitPolicy::default(),
         };
-        last = Some(tally.finish_with_rates(&comparison, Vec::new(), false));
+        last = Some(tally.finish(&comparison, Vec::new(), false));
     }
-    last.unwrap().0
+    last.unwrap()
 }
 
 /// Returns three runs with these failures, which follow the first one.
@@ -298,7 +300,7 @@ fn interrupted_or_incomplete_campaign_has_an_error_in_junit() {
     };
     for (problems, interrupted) in [(0, false), (0, true), (1, false)] {
         let mut tally = Tally::new(&plan);
-        tally.add(&run(1, &[], Outcome::Pass));
+        tally.add(&read_run(&run(1, &[], Outcome::Pass)));
         let summary = tally.finish(
             &comparison,
             vec!["shard 2/2 is missing".to_owned(); problems],
@@ -423,7 +425,7 @@ fn interrupted_shard_exits_130() {
     };
     let code = |is_interrupted| {
         let mut tally = Tally::new(&plan);
-        tally.add(&run(1, &["a"], Outcome::Pass));
+        tally.add(&read_run(&run(1, &["a"], Outcome::Pass)));
         tally.finish(&comparison, Vec::new(), is_interrupted).exit_code
     };
     assert_eq!([false, true].map(code), [0, 130]);
@@ -467,7 +469,7 @@ fn case_without_runs_prevents_pass_unless_allowed() {
         ..plan.cases[0].clone()
     });
     let mut tally = Tally::new(&plan);
-    tally.add(&run(1, &[], Outcome::Pass));
+    tally.add(&read_run(&run(1, &[], Outcome::Pass)));
     let incomplete = tally.every_case_ran_property();
     assert_eq!(only_new(tally.clone(), None).exit_code, 3);
 
@@ -478,10 +480,10 @@ fn case_without_runs_prevents_pass_unless_allowed() {
         "{accepted:?}"
     );
 
-    tally.add(&CampaignRun {
+    tally.add(&read_run(&CampaignRun {
         case: 1,
         ..run(1, &[], Outcome::Pass)
-    });
+    }));
     BuiltInProperty::Cases.assert_expected_outcomes([tally.every_case_ran_property(), incomplete]);
 }
 
@@ -504,7 +506,7 @@ fn known_stale_read_does_not_hide_a_lost_write() {
         let baseline = summary(&plan(&[]), &[run(1, known, Outcome::Pass)], None);
         let plan = plan(&Vec::from_iter(accepted.iter().map(|id| (*id, "2099-01-01"))));
         let mut tally = Tally::new(&plan);
-        tally.add(&both);
+        tally.add(&read_run(&both));
         only_new(tally, Some(&baseline)).exit_code
     };
 

@@ -14,7 +14,7 @@ use tribunal_history::text::listed;
 use tribunal_history::{FaultKind, Outcome, Schedule, Select, Step};
 
 use super::activity::ClientActivity;
-use super::observations::{FollowerProbeResult, Measurements};
+use super::observations::{FollowerProbeResult, Observations};
 use crate::config::capabilities::{DiskModel, Leadership};
 use crate::config::spec::{FaultRequest, OptionalFeature, RunSpec};
 use crate::support::counted;
@@ -58,7 +58,7 @@ pub(crate) struct RunCoverage<'a> {
     pub not_tried: &'a [FaultKind],
     pub leaders: &'a [LeaderSpan],
     pub activity: &'a ClientActivity,
-    pub measured: &'a Measurements,
+    pub seen: &'a Observations,
     pub is_cut_short: bool,
 }
 
@@ -179,7 +179,7 @@ impl RunCoverage<'_> {
             };
             untested.insert(&request.name, miss);
         }
-        if self.spec.config.final_restart && !self.measured.has_final_restart {
+        if self.spec.config.final_restart && !self.seen.has_final_restart {
             untested.insert(FINAL_RESTART, UntestedFaultReason::Skipped);
         }
         untested
@@ -200,7 +200,7 @@ impl RunCoverage<'_> {
         let requested = self
             .unmet_fault_requests()
             .map(|request| request.name.as_str())
-            .chain((self.spec.requested.has_final_restart && !self.measured.has_final_restart).then_some(FINAL_RESTART))
+            .chain((self.spec.requested.has_final_restart && !self.seen.has_final_restart).then_some(FINAL_RESTART))
             .collect_vec();
         untested.retain(|name, _| requested.is_empty() || requested.contains(name));
         let by_reason = untested.iter().map(|(name, miss)| (*miss, name)).sorted().collect_vec();
@@ -237,7 +237,7 @@ impl RunCoverage<'_> {
     }
 
     fn have_faults_ended_early(&self) -> bool {
-        self.is_cut_short || matches!(self.measured.followers, Some(FollowerProbeResult::FailedInWalk { .. }))
+        self.is_cut_short || matches!(self.seen.followers, Some(FollowerProbeResult::FailedInWalk { .. }))
     }
 
     fn leader_change_count(&self) -> usize {
@@ -303,9 +303,9 @@ impl RunCoverage<'_> {
         let kinds = &self.spec.nemesis.kinds;
         let is_planned = !kills.is_empty() || kinds.contains(&FaultKind::Kill);
         let mut killed = kills.iter().flat_map(|kill| &kill.nodes);
-        let has_empty_disks = killed.all(|node| self.measured.nodes_without_files.contains(node));
+        let has_empty_disks = killed.all(|node| self.seen.nodes_without_files.contains(node));
         let outside = self
-            .measured
+            .seen
             .files_outside_data
             .iter()
             .min_by_key(|path| may_be_a_log(path));

@@ -49,9 +49,9 @@ fn verdict(flags: &str, machine: impl FnOnce(&mut Capabilities), faults: &[(Faul
         .any(|fault| fault.fault == KILL && fault.start_ns > 10)
         .into();
     activity.writes_read_after_kill = activity.writes_before_kill;
-    let measured = Measurements {
+    let seen = Observations {
         has_final_restart: true,
-        ..Measurements::default()
+        ..Observations::default()
     };
     let account = RunCoverage {
         spec: &spec,
@@ -60,7 +60,7 @@ fn verdict(flags: &str, machine: impl FnOnce(&mut Capabilities), faults: &[(Faul
         not_tried: &spec.nemesis.kinds.iter().copied().filter(has_no_turn).collect_vec(),
         leaders: &[],
         activity: &activity,
-        measured: &measured,
+        seen: &seen,
         is_cut_short: false,
     };
     let mut properties = account.properties();

@@ -1,6 +1,6 @@
 //! The list of properties that every test is checked for.
 
-use tribunal_checker::{Consistency, ConsistencyModel, convergence, durability};
+use tribunal_checker::{Consistency, convergence, durability};
 use tribunal_history::Property;
 use tribunal_history::{AnomalyClass, Event, Finding, Outcome, Phase, PropertyClass};
 
@@ -176,18 +176,16 @@ fn replicas(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
 /// Runs after `replicas`, which adds the findings of a simulation's auditor.
 fn quorum(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
     let live = test.live_run?;
-    let FinishedRun {
-        spec, measured, seen, ..
-    } = live.run;
+    let FinishedRun { spec, seen, .. } = live.run;
     let events = live.checked.events;
 
-    found.findings.extend(measured.unproved_write.clone());
+    found.findings.extend(seen.unproved_write.clone());
     quorum::identify_writes(&mut found.findings, events, &spec.clients.roles);
-    found.findings.extend(measured.missed_write.clone());
+    found.findings.extend(seen.missed_write.clone());
 
     // A disk or a switch that has failed may have let a write through.
     if seen.harness_errors.is_empty() {
-        let probes = measured.quorum.as_ref();
+        let probes = seen.quorum.as_ref();
         found
             .properties
             .extend(quorum::properties(spec, probes, seen.acknowledged.is_some()));
@@ -204,10 +202,7 @@ fn crashes(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
         seen, exits, requests, ..
     } = test.nodes?;
     if let Some(panics) = &seen.faulty_code {
-        let cause = test
-            .live_run
-            .ok()
-            .and_then(|live| live.run.measured.panic_cause.as_ref());
+        let cause = test.live_run.ok().and_then(|live| live.run.seen.panic_cause.as_ref());
         found
             .properties
             .push(observations::no_panic_property(panics, cause, requests));
@@ -233,7 +228,7 @@ fn recovery(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
         bound: spec.checks.liveness_bound,
         seen: test.nodes?.seen,
         served: &served,
-        unreadable_keys: live.map(|live| &live.run.measured.unreadable_keys),
+        unreadable_keys: live.map(|live| &live.run.seen.unreadable_keys),
         events,
         load,
     };
@@ -315,8 +310,8 @@ fn original_run(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()>
 
     // A check against another model asks only about the history.
     let is_model = |one: &&Property| {
-        let model = ConsistencyModel::named(&one.id);
-        one.id == convergence::EVENTUAL || model.is_some_and(|model| model != Consistency::Invariant.into())
+        let model = Consistency::named(&one.id);
+        one.id == convergence::EVENTUAL || model.is_some_and(|model| model != Consistency::Invariant)
     };
     let mut models = original.properties.iter().filter(is_model).peekable();
     if models.peek().is_some() && models.all(|model| repeated(model).is_none()) {

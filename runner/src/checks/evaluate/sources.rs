@@ -53,13 +53,7 @@ pub(crate) struct StoredHistory<'a> {
 
 impl<'a> ObservedTest<'a> {
     pub fn of_live_run(live: &'a LiveRun<'a>) -> Self {
-        let FinishedRun {
-            spec,
-            seen,
-            measured,
-            load,
-            ..
-        } = live.run;
+        let FinishedRun { spec, seen, load, .. } = live.run;
         let events = live.checked.events;
         let activity = &live.checked.activity;
         Self {
@@ -71,16 +65,16 @@ impl<'a> ObservedTest<'a> {
                 optional: &[],
             }),
             responses: Ok(&activity.responses.counts),
-            output: Ok(&measured.output),
+            output: Ok(&seen.output),
             nodes: Ok(NodeStates {
                 seen,
-                exits: &measured.exits,
+                exits: &seen.exits,
                 count: spec.cluster.nodes.into(),
                 requests: live.checked.counts.iter().map(FunctionCounts::total).sum(),
             }),
             recovery: Ok(RecoveryProbe { events, activity, load }),
             live_run: Ok(live),
-            experiments: &measured.properties,
+            experiments: &seen.properties,
             original: None,
             allowed_gaps: Some(&spec.config.allow_untested),
         }

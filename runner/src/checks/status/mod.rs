@@ -28,7 +28,7 @@ pub(super) fn add_properties(
     findings: &mut Vec<Finding>,
 ) {
     let FinishedRun { spec, seen, load, .. } = run;
-    let log = &run.measured.statuses;
+    let log = &run.seen.statuses;
     let checks = spec.system.status_checks;
     if !seen.started {
         return;

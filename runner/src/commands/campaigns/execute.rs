@@ -64,17 +64,11 @@ pub struct RunCounts {
 }
 
 impl Campaign {
-    /// Loads a campaign file, and plans one shard of it with the seeds of `block`.
+    /// Loads a campaign file, and plans one shard of it with the seeds of `block`. `system` replaces those of the file.
     ///
     /// # Errors
     /// Returns the position of the first error in the file.
-    pub fn load(path: &Path, block: u64, shard: Shard) -> Result<Self, FileError> {
-        Self::load_with_system(path, block, shard, None)
-    }
-
-    /// Like [`Campaign::load`], but `system` replaces those of the file.
-    #[doc(hidden)]
-    pub fn load_with_system(path: &Path, block: u64, shard: Shard, system: Option<&str>) -> Result<Self, FileError> {
+    pub fn load(path: &Path, block: u64, shard: Shard, system: Option<&str>) -> Result<Self, FileError> {
         let mut file = CampaignFile::load(path)?;
         file.resolve_paths();
         if let Some(system) = system {

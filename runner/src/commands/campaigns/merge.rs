@@ -29,7 +29,7 @@ impl Results {
             let mut uncopied = Vec::new();
             // A search may run a seed again with other settings, so one shard can have it twice.
             let merged = self.done.clone();
-            let read = folder::visit_records(from, plan, |mut run| {
+            let read = folder::visit(from, plan, |mut run| {
                 if written.is_err() || merged.contains(&(run.case, run.seed)) {
                     return;
                 }
@@ -56,16 +56,7 @@ impl Results {
     ///
     /// # Errors
     /// Returns an error if the results cannot be read or the reports cannot be written.
-    pub fn summarize(&self, comparison: &Comparison<'_>, interrupted: bool) -> anyhow::Result<CampaignSummary> {
-        self.summarize_with_notes(comparison, interrupted)
-            .map(|(summary, _)| summary)
-    }
-
-    /// Like [`Results::summarize`], and also returns the notes that the reports show.
-    ///
-    /// # Errors
-    /// Returns an error if the results cannot be read or the reports cannot be written.
-    pub fn summarize_with_notes(
+    pub fn summarize(
         &self,
         comparison: &Comparison<'_>,
         interrupted: bool,

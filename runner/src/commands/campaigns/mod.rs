@@ -20,4 +20,4 @@ pub use self::regression::{FailureRate, Regression, RegressionError};
 pub(crate) use self::resolve::RESERVED;
 pub use crate::batch::results::Results;
 pub use crate::batch::resume::{Earlier, Reuse};
-pub use crate::batch::{failure, folder, summary};
+pub use crate::batch::{folder, summary};

@@ -100,14 +100,10 @@ pub(super) fn ignored(
     tables.unique().collect()
 }
 
-/// Returns the names of the flags that a campaign file can set, with their aliases.
+/// Returns the names of the flags that a campaign file can set.
 pub(super) fn allowed_flag_names() -> Vec<String> {
     let command = RunConfig::augment_args(clap::Command::new("run"));
-    let names = command.get_arguments().flat_map(|arg| {
-        arg.get_long()
-            .into_iter()
-            .chain(arg.get_all_aliases().unwrap_or_default())
-    });
+    let names = command.get_arguments().filter_map(clap::Arg::get_long);
     names
         .filter(|name| !RESERVED.contains(name))
         .map(str::to_owned)

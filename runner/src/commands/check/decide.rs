@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use tribunal_checker::initial::{self, InitialError};
-use tribunal_checker::{ConsistencyModel, HistoryVerdict, watches};
+use tribunal_checker::{Consistency, HistoryVerdict, watches};
 use tribunal_history::{CheckSettings, Event, Outcome, Value, import};
 use tribunal_reports::FaultSuccesses;
 
@@ -200,7 +200,9 @@ impl HistoryCheck<'_> {
 
         let Some(key) = key else {
             let mut whole = self.decide_loaded(history, events)?;
-            if whole.settings == streamed.settings && !supersedes_stream(whole.verdict.outcome, whole.verdict.model()) {
+            if whole.settings == streamed.settings
+                && !supersedes_stream(whole.verdict.outcome, whole.verdict.consistency)
+            {
                 whole.verdict = streamed.verdict;
             }
             return Ok(whole);
@@ -221,7 +223,7 @@ impl HistoryCheck<'_> {
     fn check_events(
         &self,
         history: &ResolvedHistory<'_>,
-        model: Option<ConsistencyModel>,
+        model: Option<Consistency>,
         events: &[Event],
     ) -> anyhow::Result<HistoryVerdict> {
         let specification = history.settings.specification.as_deref().unwrap_or_default();

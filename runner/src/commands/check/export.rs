@@ -66,7 +66,7 @@ impl<'a> HistoryCheck<'a> {
             || self.request.specification.is_some()
         {
             warn("EDN cannot store --initial, --spec or --consistency; pass them again when you check the export");
-        } else if !settings.consistency.is_empty() && history.models.iter().any(|model| model.nearest().is_weaker()) {
+        } else if !settings.consistency.is_empty() && history.models.iter().any(|model| model.is_weaker()) {
             warn(&format!(
                 "EDN cannot store the model; check the export with --consistency {}",
                 settings.consistency[0]

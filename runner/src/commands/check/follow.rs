@@ -154,11 +154,7 @@ impl HistoryCheck<'_> {
         let check = check.with_context(|| {
             format!("{specification:?} needs the complete history; remove --follow, or choose another --spec")
         })?;
-        if let Some(model) = history
-            .models
-            .iter()
-            .find(|model| model.basic() != Some(Consistency::Linearizable))
-        {
+        if let Some(model) = history.models.iter().find(|model| **model != Consistency::Linearizable) {
             bail!("{input}: {model} needs the complete history; remove --follow, or pass --consistency linearizable");
         }
         ensure!(

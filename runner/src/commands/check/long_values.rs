@@ -49,7 +49,7 @@ pub(super) fn shorten(verdict: &mut HistoryVerdict) {
             .chain(reasons)
             .chain([&mut finding.sentence, &mut finding.context])
     });
-    for text in findings.chain([&mut verdict.detail]) {
+    for text in findings.chain([&mut verdict.detail]).chain(&mut verdict.unchecked) {
         for (long, short) in &replacements {
             if text.len() >= long.len() {
                 *text = text.replace(long, short);

@@ -35,7 +35,7 @@ mod witness;
 use std::convert::Infallible;
 use std::path::PathBuf;
 
-use tribunal_checker::{ConsistencyModel, Options};
+use tribunal_checker::{Consistency, Options};
 use tribunal_history::Value;
 use tribunal_history::import::Mapping;
 
@@ -83,7 +83,7 @@ pub struct CheckRequest {
     /// The command of a model that takes the place of a specification.
     pub own_model: Option<String>,
     /// The consistency model.
-    pub consistency: Option<ConsistencyModel>,
+    pub consistency: Option<Consistency>,
     /// The state before the first operation.
     pub initial: Option<InitialState>,
     /// The meanings of the names in the file.

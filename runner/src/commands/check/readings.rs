@@ -194,7 +194,7 @@ impl HistoryCheck<'_> {
         let questions = verdict
             .findings
             .iter()
-            .map(|finding| interpretation.ignored_outcome_at(&history.origin.completion_positions(finding)));
+            .map(|finding| interpretation.ignored_outcome(&history.origin.completion_positions(finding)));
         match questions.collect::<Option<Vec<_>>>().as_deref() {
             Some([first, ..]) => Err(self.ask_for_mapping(
                 interpretation,
@@ -212,7 +212,7 @@ impl HistoryCheck<'_> {
         reason: &str,
     ) -> anyhow::Error {
         let options = self.request.read_options();
-        let (file, at) = options.locate(self.input.path(), ambiguity.place());
+        let (file, at) = options.locate(self.input.path(), ambiguity.position());
         anyhow!(
             "{}:{at}: {}. {reason}.\n{}",
             file.display(),
@@ -222,7 +222,7 @@ impl HistoryCheck<'_> {
     }
 
     fn compare_beginnings(&self, history: &ResolvedHistory<'_>, outcome: Outcome) -> anyhow::Result<()> {
-        let Some((place, doubt)) = history.stream.placed_doubt_about_beginning() else {
+        let Some(doubt) = history.stream.doubt_about_beginning() else {
             return Ok(());
         };
         // An excerpt allows everything that a complete history does.
@@ -243,7 +243,7 @@ impl HistoryCheck<'_> {
 
         let [excerpt, complete] = if is_excerpt { [outcome, other] } else { [other, outcome] }.map(describe);
         let options = self.request.read_options();
-        let (file, at) = options.locate(self.input.path(), *place);
+        let (file, at) = options.locate(self.input.path(), doubt.at);
         bail!(
             "{}:{at}: {doubt}, so the beginning of the history may be missing. If it is, use --initial unknown, and the \
              history {excerpt}. If it is complete, use --initial nil, and it {complete}",

@@ -20,10 +20,7 @@ impl HistoryCheck<'_> {
         specification: &str,
         open: impl FnOnce() -> anyhow::Result<Stream>,
     ) -> anyhow::Result<Option<Decision>> {
-        let is_plain = history
-            .models
-            .iter()
-            .all(|model| *model == Consistency::Linearizable.into())
+        let is_plain = history.models.iter().all(|model| *model == Consistency::Linearizable)
             && history.models.len() <= 1
             && !history.has_initial_state(specification)
             && !self.may_be_one_part();

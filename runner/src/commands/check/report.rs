@@ -55,7 +55,7 @@ impl HistoryCheck<'_> {
             .chain(&decision.other_verdicts)
             .cloned()
             .collect();
-        let (report, dir) = recheck::write_with(
+        let (report, dir) = recheck::write(
             runs_dir,
             &source,
             (&decision.events, decision.counts.clone()),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use tribunal_checker::{Consistency, ConsistencyModel, watches};
+use tribunal_checker::{Consistency, watches};
 use tribunal_history::import::guess::guess_own;
 use tribunal_history::import::{Format, Interpretation, ReadOptions, Stream};
 use tribunal_history::names::UnknownName;
@@ -37,13 +37,13 @@ pub(super) struct ResolvedHistory<'a> {
     pub stream: Stream,
     pub settings: CheckSettings,
     /// The models that the settings name.
-    pub models: Vec<ConsistencyModel>,
+    pub models: Vec<Consistency>,
     pub origin: HistorySource<'a>,
 }
 
 impl ResolvedHistory<'_> {
     /// Returns the main model; `None` for the default of the specification.
-    pub fn model(&self) -> Option<ConsistencyModel> {
+    pub fn model(&self) -> Option<Consistency> {
         self.models.first().copied()
     }
 
@@ -229,15 +229,16 @@ impl<'a> HistoryCheck<'a> {
     }
 
     /// Only real time keeps the writes of an unknown initial state before all other operations.
-    fn require_models_with_real_time(&self, models: &[ConsistencyModel]) -> anyhow::Result<()> {
+    fn require_models_with_real_time(&self, models: &[Consistency]) -> anyhow::Result<()> {
         for model in models {
             ensure!(
                 matches!(
-                    model.nearest(),
+                    model,
                     Consistency::Linearizable
                         | Consistency::StrictSerializable
                         | Consistency::StrongSnapshotIsolation
                         | Consistency::Invariant
+                        | Consistency::CounterBounds
                 ),
                 "{}: {model} cannot be checked from an unknown state; pass the initial value to --initial",
                 self.input
@@ -246,17 +247,17 @@ impl<'a> HistoryCheck<'a> {
         Ok(())
     }
 
-    fn require_model_without_real_time(&self, models: &mut Vec<ConsistencyModel>) -> anyhow::Result<()> {
+    fn require_model_without_real_time(&self, models: &mut Vec<Consistency>) -> anyhow::Result<()> {
         const STRONGEST: Consistency = Consistency::StrongSessionSerializable;
 
         for model in models.iter() {
             ensure!(
-                STRONGEST.implies(model.nearest()),
+                STRONGEST.implies(*model),
                 "{}: the history has no timestamps, so it cannot be checked against {model}; use --consistency \
                  {STRONGEST} or a weaker model",
                 self.input
             );
-            if let Some(with_sessions) = ConsistencyModel::named(&format!("strong-session-{model}")) {
+            if let Some(with_sessions) = Consistency::named(&format!("strong-session-{model}")) {
                 self.note(&format!(
                     "{model} ignores the order within a session, unlike the level of that name in Plume and \
                      dbcop; to include it, use --consistency {with_sessions}"

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::anyhow;
-use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict};
-use tribunal_history::import::{self, EventPositions, Place, ReadOptions, Stream};
+use tribunal_checker::{CheckError, Consistency, HistoryVerdict};
+use tribunal_history::import::{self, EventPositions, ReadOptions, Stream, edn::Position};
 use tribunal_history::text::{listed, plural};
 use tribunal_history::time::moment;
 use tribunal_history::{Event, Finding, Outcome, ProcessId, Seq, Value};
@@ -34,8 +34,8 @@ pub(super) fn has_single_client(events: &[Event]) -> bool {
 }
 
 /// Returns true if a model constrains the order of each client's operations, but not real time.
-fn is_session_order_model(model: ConsistencyModel) -> bool {
-    model.nearest().is_weaker() || model == ConsistencyModel::Causal || model.name().starts_with("strong-session-")
+fn is_session_order_model(model: Consistency) -> bool {
+    model.is_weaker() || model == Consistency::Causal || model.name().starts_with("strong-session-")
 }
 
 /// Most lines that a finding lists.
@@ -79,14 +79,11 @@ impl<'a> HistorySource<'a> {
     /// Returns the file, with the line and the column of an event if they are known.
     pub fn format_location(&self, seq: Option<Seq>) -> String {
         let position = seq.and_then(|seq| {
-            let of_row = self.positions.places().find(|(other, _)| *other == seq);
+            let of_row = self.positions.iter().find(|(other, _)| *other == seq);
             // Opening a named pipe again would wait for a writer.
-            of_row.map(|(_, at)| at).or_else(|| {
-                self.history
-                    .is_file()
-                    .then(|| import::position(self.history, seq))?
-                    .map(Place::from)
-            })
+            of_row
+                .map(|(_, at)| at)
+                .or_else(|| self.history.is_file().then(|| import::position(self.history, seq))?)
         });
         match position.map(|at| self.options.locate(self.history, at)) {
             Some((file, at)) => format!("{}:{at}", file.display()),
@@ -95,21 +92,21 @@ impl<'a> HistorySource<'a> {
     }
 
     /// Returns the positions of the rows that complete a finding's operations.
-    pub fn completion_positions(&self, finding: &Finding) -> Vec<Place> {
+    pub fn completion_positions(&self, finding: &Finding) -> Vec<Position> {
         let ends: BTreeSet<u64> = finding
             .operations
             .iter()
             .filter_map(|one| Some(one.completed?.0))
             .collect();
         self.positions
-            .places()
+            .iter()
             .filter(|(seq, _)| ends.contains(&seq.0))
             .map(|(_, at)| at)
             .collect()
     }
 
     /// Returns true if the verdict on a history that begins with `first` depends on the clients of all its operations.
-    pub fn needs_all_clients(&self, specification: &str, model: Option<ConsistencyModel>, first: &[Event]) -> bool {
+    pub fn needs_all_clients(&self, specification: &str, model: Option<Consistency>, first: &[Event]) -> bool {
         let may_lack_sessions = model.is_some_and(is_session_order_model) && has_one_client_per_operation(first);
         let has_renumbered_owners = specification == "reentrant-mutex" && !self.clients.is_empty();
         has_renumbered_owners || (may_lack_sessions && !self.lacks_clients)
@@ -119,7 +116,7 @@ impl<'a> HistorySource<'a> {
     /// its model untested.
     pub fn limit_verdict_to_known_sessions(&self, verdict: &mut HistoryVerdict, events: &[Event]) -> bool {
         let is_pass = verdict.outcome == Outcome::Pass;
-        if !is_session_order_model(verdict.model()) {
+        if !is_session_order_model(verdict.consistency) {
             return false;
         }
 
@@ -132,12 +129,12 @@ impl<'a> HistorySource<'a> {
             verdict.outcome = Outcome::Vacuous;
             verdict.detail = format!(
                 "{cause}, so {} was not tested; name the field with --mapping 'fields.NAME=\"client\"'",
-                verdict.model()
+                verdict.consistency
             );
             return true;
         }
 
-        if is_pass && verdict.model() == Consistency::MonotonicReads.into() {
+        if is_pass && verdict.consistency == Consistency::MonotonicReads {
             verdict.add_gap("the order in which the values were written, which `sequential` checks");
         }
         if is_pass && self.overlaps > 0 {
@@ -182,7 +179,7 @@ impl<'a> HistorySource<'a> {
     fn describe_source_lines(&self, finding: &Finding) -> Option<String> {
         let operations = finding.operations.iter();
         let starts: BTreeSet<u64> = operations.map(|one| one.invoked.0).collect();
-        let rows = self.positions.places().filter(|(seq, _)| starts.contains(&seq.0));
+        let rows = self.positions.iter().filter(|(seq, _)| starts.contains(&seq.0));
         if !self.options.merged_files().is_empty() {
             let places = rows.map(|(_, at)| self.options.locate(self.history, at));
             let places = places.map(|(file, at)| format!("{}:{}", file.display(), at.line));
@@ -191,7 +188,7 @@ impl<'a> HistorySource<'a> {
                 .then(|| format!("The operations start at {}.", listed(places)));
         }
 
-        let lines: BTreeSet<usize> = rows.map(|(_, at)| at.position().line).collect();
+        let lines: BTreeSet<usize> = rows.map(|(_, at)| at.line).collect();
         let is_needed = !moment(finding.time_ns).starts_with("line") && (2..=LINES_MAX).contains(&lines.len());
         is_needed.then(|| format!("The operations start on lines {} of the file.", listed(lines)))
     }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribunal_checker::{Consistency, ConsistencyModel, HistoryVerdict};
+use tribunal_checker::{Consistency, HistoryVerdict};
 use tribunal_history::{Ending, EventView, Outcome, ProcessId, ValueView};
 
 use super::HistoryCheck;
@@ -82,12 +82,9 @@ struct OpenOperation {
 impl WitnessSearch {
     /// Returns true if the rule applies to a verdict: real time must order the operations on objects.
     pub fn applies_to(verdict: &HistoryVerdict) -> bool {
-        let model = verdict.model();
-        let has_real_time = model == ConsistencyModel::CounterBounds
-            || matches!(
-                model.basic(),
-                Some(Consistency::Linearizable | Consistency::StrictSerializable)
-            );
+        let model = verdict.consistency;
+        let has_real_time = model == Consistency::CounterBounds
+            || matches!(model, Consistency::Linearizable | Consistency::StrictSerializable);
         verdict.outcome == Outcome::Pass && has_real_time && SPECIFICATIONS.contains(&verdict.specification.as_str())
     }
 

@@ -12,7 +12,7 @@ use tribunal_clients::BuiltInClient;
 use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::Target as _;
 use tribunal_workload::NodeProgress;
-use tribunal_world_process::cluster::{RecordedCluster, StartOptions};
+use tribunal_world_process::cluster::RecordedCluster;
 use tribunal_world_process::disk::{RecordingSettings, monotonic_ns};
 use tribunal_world_process::{ProcessWorld, ToolEnv, log_tail};
 
@@ -117,20 +117,19 @@ pub(super) struct ClusterSession<'a> {
 impl<'a> ClusterExecutor<'a> {
     pub fn open(shared: &'a SharedSearchState, mut variation: SettingsVariation, dir: PathBuf) -> anyhow::Result<Self> {
         let spec = shared.test.spec.with_variation(&variation);
-        let config = shared
+        let mut config = shared
             .test
             .backend
             .driver()
             .crash_test_cluster(&spec, &mut variation.options, &dir)?;
-        let client =
+        config.built_in =
             ClientChoice::from_spec(&spec).map(|choice| Arc::new(BuiltInClient::new(choice.api, choice.options, None)));
-        let options = StartOptions::default()
-            .client(client)
-            .workload(spec.clients.workload.name())
-            .etcd_flags(spec.config.etcd_flag.clone());
+        config.network = spec.cluster.network;
+        config.workload = Some(spec.clients.workload.name().to_owned());
+        config.etcd_flags.clone_from(&spec.config.etcd_flag);
         Ok(Self {
             shared,
-            cluster: RecordedCluster::open(config, spec.cluster.network, options)?,
+            cluster: RecordedCluster::open(config)?,
             env: ToolEnv::new(spec.seed),
             spec,
             variation,

@@ -19,14 +19,14 @@ use super::properties::tests::sufficient_results;
 use super::recover::replica_comparison_result;
 use super::symptom::{EXITS, Symptom};
 use super::{ADMISSION_TIME_MIN, time_needed_by_new_worker};
-use crate::batch::failure::failures;
+use crate::batch::earlier::tests::failures;
 use crate::batch::plan::runs;
 use crate::batch::results::Results;
 use crate::batch::summary::Comparison;
 use crate::batch::summary::tests as campaign;
 use crate::checks::history::CheckedHistory;
 use crate::checks::load::MachineLoad;
-use crate::checks::observations::{Measurements, Observations};
+use crate::checks::observations::Observations;
 use crate::checks::replica_dumps::tests::node_dumps;
 use crate::checks::run::FinishedRun;
 use crate::checks::streamed::HistoryCounts;
@@ -140,15 +140,17 @@ impl Recorded {
             stall: Duration::ZERO,
         };
         let last_replica = if behavior == "diverging" { "2" } else { "1" };
+        let spec = spec(nodes);
         let seen = Observations {
             started: true,
+            output: spec.checks.extensions.read_node_output(dir.path()),
             progress: Some(vec![progress]),
             unexpected_exits: Vec::from_iter((behavior == "crash").then(|| "n1 exited".to_owned())),
             holdings: (nodes > 1).then(|| node_dumps([&["1"], &["1"], &[last_replica]])),
             ..Observations::default()
         };
         Self {
-            spec: spec(nodes),
+            spec,
             events: history(behavior),
             seen,
             dir,
@@ -160,10 +162,6 @@ impl Recorded {
             spec: &self.spec,
             schedule: &Schedule::default(),
             seen: &self.seen,
-            measured: &Measurements {
-                output: self.spec.checks.extensions.read_node_output(self.dir.path()),
-                ..Measurements::default()
-            },
             load: &MachineLoad::default(),
         };
         let checked = CheckedHistory::check_in_memory(&self.spec, &self.events);
@@ -198,7 +196,15 @@ impl Recorded {
 
         let verdict = tribunal_checker::check("register", &self.events, &Default::default()).expect("a valid history");
         let history = (&self.events[..], HistoryCounts::of(&self.events));
-        let (report, _) = recheck::write(dir, &source, history, [verdict], &ExitPolicy::default()).expect("a report");
+        let (report, _) = recheck::write(
+            dir,
+            &source,
+            history,
+            vec![verdict],
+            Default::default(),
+            &ExitPolicy::default(),
+        )
+        .expect("a report");
         report.verdict.exit_code
     }
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tribunal_history::text::listed;
 use tribunal_history::{Outcome, Property, PropertyClass, Report};
-use tribunal_workload::MORE_WORKLOADS;
 use tribunal_world_process::SystemFile;
 
 use super::Status;
+use super::functions::has_steps;
 use crate::config::extensions::Extensions;
 use crate::config::{Registry, RunConfig};
 use crate::execution::Quiet;
@@ -30,11 +30,9 @@ pub(super) fn check_custom_workloads(
     on_step: &dyn Fn(Status, &str),
 ) -> anyhow::Result<Option<u32>> {
     let extensions = Extensions::load(file, &Registry::default())?;
-    let built_in = file.functions_by_name();
-    // `doctor` has no steps of its own for these, so only a run tests their functions.
-    let needs_run = |name: &str| MORE_WORKLOADS.iter().any(|(workload, _)| *workload == name);
-    let extended = built_in.iter().map(|(name, _)| *name);
-    let extended = extended.filter(|name| needs_run(name) || !extensions.is_empty_for(name));
+    let built_in = file.functions().keys().copied();
+    let extended = built_in.filter(|workload| !has_steps(*workload) || !extensions.is_empty_for(workload.name()));
+    let extended = extended.map(|workload| workload.name());
     let mut count = 0;
     for name in extensions.workload_names().chain(extended) {
         let settings = RunConfig {
@@ -66,9 +64,10 @@ pub(super) fn check_custom_workloads(
             return Ok(None);
         };
         let mut functions = extensions.functions(name);
-        let claimed = built_in
+        let claimed = file
+            .functions()
             .iter()
-            .filter(|(workload, _)| *workload == name && needs_run(name));
+            .filter(|(workload, _)| workload.name() == name && !has_steps(**workload));
         functions.extend(claimed.flat_map(|(_, functions)| functions).map(String::as_str));
         let problems = problems(&report, functions);
         if problems.is_empty() {

@@ -15,6 +15,11 @@ use crate::config::resolve::DEFAULT_LIVENESS_BOUND;
 #[error("{0}")]
 pub(super) struct FailedRequest(String);
 
+/// Returns false for a workload whose functions only a run tests.
+pub(super) fn has_steps(workload: Workload) -> bool {
+    !matches!(workload, Workload::Log | Workload::Listing | Workload::RwRegister)
+}
+
 /// Chooses the advice that fits the file's kind of client.
 pub(super) fn advice_for_client_kind(
     file: &SystemFile,

@@ -176,7 +176,7 @@ fn with_one_fault_per_kind(test: Test, stretch: u64) -> Test {
             aims_at_single_links: *kind == FaultKind::Bridge,
             ..tribunal_nemesis::Plan::new(spec.seed, spec.cluster.nodes, [*kind].into(), Duration::from_secs(20))
         };
-        let Some(mut step) = tribunal_nemesis::draw(&drawn).steps.into_iter().next() else {
+        let Some(mut step) = tribunal_nemesis::draw(&drawn, &[]).steps.into_iter().next() else {
             faults.not_tried.push(*kind);
             continue;
         };

@@ -18,7 +18,6 @@ use tribunal_history::{Fault, NodeId, ProcessId, Select, Value};
 use tribunal_nemesis::{Exclusion, FaultContext, Target as _};
 use tribunal_workload::definition::Protocol;
 use tribunal_workload::{Client as _, ClientIndex, Generator, MessageSettings, Messages, Settings, Worker, Workload};
-use tribunal_world_process::cluster::StartOptions;
 use tribunal_world_process::network::try_private_network;
 use tribunal_world_process::system::file::{ClientKind, Nodes, Route, SystemFile, SystemFileError, Timeouts};
 use tribunal_world_process::{Cluster, ClusterConfig, NetworkMode, ProcessWorld, System, ToolEnv};
@@ -130,23 +129,24 @@ pub fn check_system(
     let diagnosis = block_on_until(interrupted, async {
         let began = Instant::now();
         let nodes = file.count().unwrap_or(3);
-        let config = ClusterConfig::new(System::File(file.clone()), nodes, dir.path());
-        let network = NetworkMode::of(&config.system).unwrap_or_default();
+        let mut config = ClusterConfig::new(System::File(file.clone()), nodes, dir.path());
         // Only nodes that may be behind proxies get advice that depends on the private network.
         let may_use_proxies = !config.system.is_running() && file.details()?.compose.is_none();
         let private_network_error = may_use_proxies
             .then(|| try_private_network(&config.trampoline).err())
             .flatten();
-        if let Some(error) = private_network_error.as_ref().filter(|_| network == NetworkMode::Auto) {
+        if let Some(error) = private_network_error
+            .as_ref()
+            .filter(|_| config.network == NetworkMode::Auto)
+        {
             on_step(
                 Status::Skipped,
                 &format!("using proxies instead of the private network: {error}"),
             );
         }
-        let options = StartOptions::default()
-            .client(built_in.clone())
-            .lacks_private_network(private_network_error.is_some());
-        let start = Cluster::start_with(config, network, Arc::new(tribunal_world::NoRecorder), options);
+        config.built_in.clone_from(&built_in);
+        config.lacks_private_network = private_network_error.is_some();
+        let start = Cluster::start(config, Arc::new(tribunal_world::NoRecorder));
         let cluster = with_notices(start, |line| on_step(Status::Waiting, line)).await;
         let cluster = cluster
             .map_err(|error| anyhow!(file.hide_secrets(&error.to_string())))
@@ -180,6 +180,7 @@ pub fn check_system(
         for workload in file
             .functions()
             .keys()
+            .filter(|one| super::functions::has_steps(**one))
             .filter(|one| is_one_cluster && only.as_ref().is_none_or(|only| only == one.name()))
         {
             check.check_workload(*workload).await;

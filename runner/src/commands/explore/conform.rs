@@ -3,7 +3,7 @@
 //! After each step every node is compared with the model's: its term, its vote and its log as they are durable on its
 //! disk, whether it leads, and its commit index.
 
-use tribunal_exploration::{Settings, State, Step, TraceStep, follow, possible};
+use tribunal_exploration::{Scope, State, Step, TraceStep, follow, possible};
 use tribunal_history::{NodeId, Term};
 use tribunal_store::defect::Defects;
 use tribunal_world_simulation::scripted::{Scripted, Seen};
@@ -102,16 +102,16 @@ fn describe_node_mismatch(state: &State, index: u8, seen: &Seen) -> Option<Strin
 }
 
 /// Leaves out every step without which there is still a difference.
-pub(super) fn shrink_trace(settings: &Settings, defects: &Defects, found: ModelMismatch) -> ModelMismatch {
+pub(super) fn shrink_trace(scope: &Scope, defects: &Defects, found: ModelMismatch) -> ModelMismatch {
     let mut shortest = found;
     let mut index = shortest.trace.len();
     while index > 0 {
         index -= 1;
         let steps = shortest.trace.iter().enumerate().filter(|(other, _)| *other != index);
-        let (trace, _) = possible(settings, steps.map(|(_, taken)| taken.step));
-        let shorter = follow(settings, trace);
+        let (trace, _) = possible(scope, steps.map(|(_, taken)| taken.step));
+        let shorter = follow(scope, trace);
         if shorter.len() < shortest.trace.len()
-            && let Some(difference) = replay(settings.nodes, defects, &shorter)
+            && let Some(difference) = replay(scope.nodes, defects, &shorter)
         {
             shortest = difference;
             index = index.min(shortest.trace.len());

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
-use tribunal_exploration::{Settings, TraceEvent, TraceStep, TransitionCover, cover};
+use tribunal_exploration::{Scope, TraceEvent, TraceStep, TransitionCover, cover};
 use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Finding};
 use tribunal_store::defect::{Defect, Defects};
@@ -25,7 +25,7 @@ pub struct Replay {
     pub traces: usize,
     /// Number of threads. The default is one for each core.
     pub threads: usize,
-    settings: Settings,
+    scope: Scope,
     defect: Option<Defect>,
     cover: TransitionCover,
 }
@@ -35,15 +35,15 @@ impl Replay {
     ///
     /// # Errors
     /// Returns an error if the bounds are out of range.
-    pub fn new(settings: Settings, defect: Option<Defect>) -> anyhow::Result<Self> {
+    pub fn new(scope: Scope, defect: Option<Defect>) -> anyhow::Result<Self> {
         let names = Vec::from_iter(defect.map(|defect| defect.name().to_owned()));
         crate::config::planted::require_reachable(&names, "register", false)?;
 
-        let cover = cover(&settings)?;
+        let cover = cover(&scope)?;
         Ok(Self {
             traces: cover.ways.len(),
             threads: cores(),
-            settings,
+            scope,
             defect,
             cover,
         })
@@ -61,7 +61,7 @@ impl Replay {
         interrupted: &AtomicBool,
         on_trace: &(dyn Fn(usize) + Sync),
     ) -> (ReportWithoutHistory, Vec<TraceStep>) {
-        let settings = &self.settings;
+        let scope = &self.scope;
         let all = self.cover.ways.len();
         let transitions = self.cover.transitions;
         let wanted = self.traces.min(all);
@@ -77,10 +77,10 @@ impl Replay {
                 return None;
             }
             on_trace(replayed.fetch_add(1, Ordering::SeqCst));
-            replay(settings.nodes, &defects, trace)
+            replay(scope.nodes, &defects, trace)
         });
         let done = found.as_ref().map_or(replayed.into_inner(), |(index, _)| index + 1);
-        let difference = found.map(|(_, difference)| shrink_trace(settings, &defects, difference));
+        let difference = found.map(|(_, difference)| shrink_trace(scope, &defects, difference));
         let is_interrupted = interrupted.load(Ordering::SeqCst);
         let steps: usize = traces.iter().take(done).map(|trace| trace.len()).sum();
 
@@ -93,8 +93,7 @@ impl Replay {
         );
         let covered = if is_covered { transitions } else { 0 };
         let [done, all, transitions] = [done, all, transitions].map(|count| grouped(count as u64));
-        let detail =
-            format!("{done} of {all} traces, which together cover all {transitions} transitions with {settings}");
+        let detail = format!("{done} of {all} traces, which together cover all {transitions} transitions with {scope}");
         let title = "Every transition of the model was taken";
         let properties = vec![
             follows,
@@ -109,18 +108,14 @@ impl Replay {
             name: "explore",
             workload: "traces of the model".to_owned(),
             system: "the bundled store".to_owned(),
-            nodes: usize::from(settings.nodes),
+            nodes: usize::from(scope.nodes),
             defect: self.defect.map(|defect| defect.name().to_owned()),
             started,
             took: began.elapsed(),
             headline: sentence(properties[0].note()),
             properties,
             findings: difference.iter().map(mismatch_finding).collect(),
-            traces: Vec::from_iter(
-                difference
-                    .as_ref()
-                    .map(|found| trace_view(settings.nodes, &events(found))),
-            ),
+            traces: Vec::from_iter(difference.as_ref().map(|found| trace_view(scope.nodes, &events(found)))),
             interrupted: is_interrupted && difference.is_none(),
         };
         (report, difference.map_or_else(Vec::new, |found| found.trace))

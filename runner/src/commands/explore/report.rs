@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use itertools::Itertools as _;
 use tribunal_exploration::{
-    Counterexample, Defect, Invariant, ModelDefect, Progress, Scope, Search, SearchOutcome, Settings, State,
-    TraceEvent, Violation,
+    Invariant, ModelDefect, Progress, Scope, Search, SearchOutcome, State, TraceEvent, Violation,
 };
 use tribunal_history::PropertyClass;
 use tribunal_history::picture::{Basis, Holding, MemberPicture, Standing};
@@ -64,23 +63,15 @@ pub struct Exploration {
     /// The planted bug, if there is one.
     defect: Option<ModelDefect>,
     parts: Vec<LayerResult>,
-    /// The violations in the types that [`Exploration::violations`] was released with.
-    counterexamples: Vec<(Settings, Counterexample)>,
 }
 
 impl Exploration {
     /// Starts an exploration of a model with this planted bug.
-    pub fn new(defect: Option<Defect>) -> Self {
-        Self::with_defect(defect.map(ModelDefect::from))
-    }
-
-    /// Like [`Exploration::new`], for any bug of the model.
-    pub fn with_defect(defect: Option<ModelDefect>) -> Self {
+    pub fn new(defect: Option<ModelDefect>) -> Self {
         Self {
             started: jiff::Timestamp::now(),
             defect,
             parts: Vec::new(),
-            counterexamples: Vec::new(),
         }
     }
 
@@ -91,11 +82,10 @@ impl Exploration {
     pub fn check(
         &mut self,
         name: &'static str,
-        scope: impl Into<Scope>,
+        scope: Scope,
         threads: NonZeroUsize,
         should_stop: &mut (dyn FnMut(&Progress) -> Option<StopReason> + Send),
     ) -> anyhow::Result<Progress> {
-        let scope = scope.into();
         let until = self.defect.map(|defect| defect.harm());
         let mut stopped = None;
         let explored = scope.explore(Search { threads, until }, |progress| {
@@ -103,7 +93,7 @@ impl Exploration {
             stopped.is_none()
         })?;
         let progress = explored.progress;
-        self.add(LayerResult {
+        self.parts.push(LayerResult {
             name,
             scope,
             stopped: stopped.filter(|_| !explored.is_complete),
@@ -119,13 +109,12 @@ impl Exploration {
     /// Returns an error if the bounds are out of range.
     pub fn walk(
         &mut self,
-        scope: impl Into<Scope>,
+        scope: Scope,
         seed: u64,
         depth: u64,
         time_limit: Duration,
         interrupted: &AtomicBool,
     ) -> anyhow::Result<(u64, u64)> {
-        let scope = scope.into();
         let began = Instant::now();
         let walked = scope.walk(seed, depth, |_| {
             began.elapsed() < time_limit && !interrupted.load(Ordering::SeqCst)
@@ -140,7 +129,7 @@ impl Exploration {
             took: began.elapsed(),
         };
         explored.violations.extend(walked.violation);
-        self.add(LayerResult {
+        self.parts.push(LayerResult {
             name: "walk",
             scope,
             explored,
@@ -150,22 +139,6 @@ impl Exploration {
         Ok((walked.traces, walked.steps))
     }
 
-    fn add(&mut self, part: LayerResult) {
-        self.parts.push(part);
-        let violations = self.violations_with_scopes().into_iter();
-        self.counterexamples = violations
-            .filter_map(|(scope, found)| Some((scope.settings.clone(), found.to_counterexample()?)))
-            .collect();
-    }
-
-    /// Like [`Exploration::violations_with_scopes`], without the violations that need a delayed message.
-    pub fn violations(&self) -> Vec<(&Settings, &Counterexample)> {
-        self.counterexamples
-            .iter()
-            .map(|(settings, found)| (settings, found))
-            .collect()
-    }
-
     /// Returns true if a search was interrupted.
     pub fn is_interrupted(&self) -> bool {
         let mut reasons = self.parts.iter().map(|part| part.stopped);
@@ -173,7 +146,7 @@ impl Exploration {
     }
 
     /// Returns the violations with the bounds of their searches. The one that the planted bug must cause comes first.
-    pub fn violations_with_scopes(&self) -> Vec<(&Scope, &Violation)> {
+    pub fn violations(&self) -> Vec<(&Scope, &Violation)> {
         let parts = self.parts.iter();
         let violations = parts.flat_map(|part| part.explored.violations.iter().map(|found| (&part.scope, found)));
         let harm = self.defect.map(|defect| defect.harm());
@@ -184,7 +157,7 @@ impl Exploration {
     /// Returns the report of all searches.
     pub fn report(&self) -> ReportWithoutHistory {
         let parts = &self.parts;
-        let violations = self.violations_with_scopes();
+        let violations = self.violations();
         let violated = violations.iter().map(|(_, violation)| violation.invariant);
         let invariants = violated.chain(Invariant::ALL).unique_by(|invariant| invariant.id());
         let mut properties = invariants
@@ -210,7 +183,7 @@ impl Exploration {
             .map(|(scope, found)| {
                 (
                     counterexample_finding(scope, found),
-                    trace_view(scope.settings.nodes, &found.trace),
+                    trace_view(scope.nodes, &found.trace),
                 )
             })
             .unzip();
@@ -219,12 +192,7 @@ impl Exploration {
             name: "explore",
             workload: parts.iter().map(|part| part.name).join(", "),
             system: "the protocol model".to_owned(),
-            nodes: parts
-                .iter()
-                .map(|part| part.scope.settings.nodes)
-                .max()
-                .unwrap_or(0)
-                .into(),
+            nodes: parts.iter().map(|part| part.scope.nodes).max().unwrap_or(0).into(),
             defect: self.defect.map(|defect| defect.name().to_owned()),
             started: self.started,
             took: parts.iter().map(|part| part.explored.progress.took).sum(),
@@ -350,7 +318,7 @@ fn counterexample_finding(scope: &Scope, violation: &Violation) -> Finding {
         picture: violation
             .trace
             .last()
-            .map(|last| to_cluster_state(&last.state.cluster, scope.settings.nodes)),
+            .map(|last| to_cluster_state(&last.state.cluster, scope.nodes)),
         ..Finding::new(violation.invariant.id(), AnomalyClass::BrokenPromise, sentence)
     }
 }
@@ -419,7 +387,7 @@ mod tests {
     fn exploration_with_early_ack() -> Exploration {
         let defect = Some(ModelDefect::AckBeforeQuorum);
         let scope = ModelLayer::Core.scope().with_defect(defect);
-        let mut exploration = Exploration::with_defect(defect);
+        let mut exploration = Exploration::new(defect);
         exploration
             .check("core", scope, NonZeroUsize::MIN, &mut |_| None)
             .expect("within range");
@@ -463,7 +431,7 @@ mod tests {
     #[test]
     fn violation_names_its_node_and_leaves_other_invariants_untested() {
         let exploration = exploration_with_early_ack();
-        assert_eq!(exploration.violations()[0].1.steps.len(), 4);
+        assert_eq!(exploration.violations()[0].1.trace.len(), 4);
 
         let report = exploration.report();
         assert!(report.headline.starts_with("n1 acknowledged"), "{}", report.headline);

@@ -175,7 +175,7 @@ fn simulate_and_validate(test: &Test, interrupted: &AtomicBool) -> RunResult {
             if let tribunal_simulation::Host::Node(node) = recorded.place {
                 let at = nanos(recorded.at);
                 let incarnation = Incarnation(recorded.incarnation);
-                lock(&heard).hear(node, incarnation, at, &recorded.stamped, is_trusted);
+                lock(&heard).observe(node, incarnation, at, &recorded.stamped, is_trusted);
             }
         }),
     );

@@ -24,7 +24,7 @@ use crate::config::capabilities::Defaults;
 use crate::config::quorum::{QuorumExperiment, QuorumPromise, suitable_workloads};
 use crate::config::resolve::CallerOptions;
 use crate::config::{Registry, RunConfig};
-use crate::execution::{Progress, Quiet};
+use crate::execution::Progress;
 use crate::output::headline;
 use crate::output::report::ReportWithoutHistory;
 use crate::output::run_dir::{RunDir, STAMP};
@@ -114,17 +114,12 @@ impl Quorum {
         parts.try_for_each(|part| self.test(&part, &self.runs_dir).map(drop))
     }
 
-    /// Tests a cluster of each size, and passes each result to `on_result`.
+    /// Tests a cluster of each size, and passes each result to `on_result`. `progress` gets a notice for each run and each
+    /// long probe.
     ///
     /// # Errors
     /// Returns an error if the settings do not suit the system, if a cluster does not start, or if a fault cannot be undone.
-    pub fn run(&self, interrupted: &AtomicBool, on_result: &dyn Fn(&Property)) -> anyhow::Result<ReportWithoutHistory> {
-        self.run_with_progress(interrupted, on_result, &Quiet)
-    }
-
-    /// Like [`Quorum::run`], and gives `progress` a notice for each run and each long probe.
-    #[doc(hidden)]
-    pub fn run_with_progress(
+    pub fn run(
         &self,
         interrupted: &AtomicBool,
         on_result: &dyn Fn(&Property),

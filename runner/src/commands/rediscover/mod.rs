@@ -4,7 +4,6 @@
 //! first must show a violation of the kind that the bug causes. The second must show nothing, except other bugs of the
 //! file that were fixed later. No code here knows how a bug comes about.
 
-mod compat;
 pub(crate) mod file;
 
 use std::cell::Cell;
@@ -16,7 +15,6 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Report};
 use tribunal_reports::outage::is_outage;
 
-pub use self::compat::{BUGS, Bug};
 pub use self::file::Case;
 use crate::backend::Test;
 use crate::batch::{StopRule, in_turn};

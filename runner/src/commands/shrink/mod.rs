@@ -396,18 +396,3 @@ const PARTS: [fn(&SimulatedPlan, &mut SimulatedPlan); 9] = [
         to.weather.skew_max_ms = from.weather.skew_max_ms;
     },
 ];
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{RunSize as Size, ShrinkResult as Shrunk, TrialRun as Tried};
-
-/// Former name of [`FailureMode`].
-#[deprecated(note = "renamed to `FailureMode`")]
-pub type Way<'a> = FailureMode<'a>;
-
-/// Former name of [`failure_modes`].
-#[deprecated(note = "renamed to `failure_modes`")]
-pub fn ways(report: &Report) -> Vec<FailureMode<'_>> {
-    failure_modes(report)
-}

@@ -85,43 +85,9 @@ impl ShrinkResult {
     }
 }
 
-/// Shrinks the faults of the failing run in `dir`. `system` replaces its system, as with `tribunal run --from`.
-/// Returns `None` if it was interrupted.
-///
-/// # Errors
-/// Returns an error if the run did not fail or cannot be repeated.
-pub fn shrink(
-    dir: &Path,
-    system: Option<String>,
-    runs_dir: &Path,
-    budget: Duration,
-    runner: &mut dyn TestRunner,
-) -> anyhow::Result<Option<ShrinkResult>> {
-    shrink_with(
-        dir,
-        &RunConfig::of_run(dir, system, runs_dir.to_owned())?,
-        budget,
-        runner,
-    )
-}
-
-/// Like [`shrink`], with the `settings` that repeat the run.
-///
-/// # Errors
-/// Returns an error if the run did not fail or cannot be repeated.
-pub fn shrink_with(
-    dir: &Path,
-    settings: &RunConfig,
-    budget: Duration,
-    runner: &mut dyn TestRunner,
-) -> anyhow::Result<Option<ShrinkResult>> {
-    let (result, is_interrupted) = shrink_until_interrupted(dir, settings, budget, runner)?;
-    Ok((!is_interrupted).then_some(result))
-}
-
 /// Like [`shrink_with`], but returns the best result so far, and whether it was interrupted.
 #[doc(hidden)]
-pub fn shrink_until_interrupted(
+pub fn shrink(
     dir: &Path,
     settings: &RunConfig,
     budget: Duration,
@@ -371,8 +337,3 @@ pub fn is_process_run(dir: &Path) -> bool {
     manifest.is_ok_and(|manifest| manifest.config.get("world").is_none_or(|world| world != "simulation"))
         && !dir.join(record::PLAN_FILE).exists()
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::ShrinkResult as Shrunk;

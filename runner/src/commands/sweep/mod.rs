@@ -28,11 +28,10 @@ use tribunal_history::{FailingSeed, FaultKind, SeedOutcome, SweepSummary};
 #[doc(hidden)]
 pub use self::process::SeedResult;
 use self::process::Worker;
-pub use self::restored::run_seed_with_old_copies;
 #[doc(hidden)]
 pub use self::scenario::Scenario;
 #[doc(hidden)]
-pub use self::slow_links::{SLOW_LINKS_HEADLINE, run_seed_with_slow_links};
+pub use self::slow_links::SLOW_LINKS_HEADLINE;
 use self::totals::SweepTotals;
 pub use self::totals::ineffective_faults;
 use crate::backend::simulation::run as simulated;
@@ -99,19 +98,9 @@ impl Sweep {
             .extend(self.allowed.iter().map(|gap| format!("--allow-untested={}", gap.id())));
     }
 
-    /// Runs the seeds until there are none left, the budget is used up, or `interrupted` is set. Outside of the
-    /// command line, call [`use_tribunal_program`](crate::use_tribunal_program) first.
-    pub fn run(&self, interrupted: &AtomicBool, on_progress: OnProgress<'_>) -> SweepSummary {
-        self.run_and_explain(interrupted, on_progress).0
-    }
-
-    /// Like [`Sweep::run`], and also describes the gap that no seed has closed, if there is one.
-    #[doc(hidden)]
-    pub fn run_and_explain(
-        &self,
-        interrupted: &AtomicBool,
-        on_progress: OnProgress<'_>,
-    ) -> (SweepSummary, Option<String>) {
+    /// Runs the seeds until there are none left, the budget is used up, or `interrupted` is set. Also describes the gap that
+    /// no seed has closed, if there is one.
+    pub fn run(&self, interrupted: &AtomicBool, on_progress: OnProgress<'_>) -> (SweepSummary, Option<String>) {
         let workers = Workers {
             settings: self,
             interrupted,
@@ -156,17 +145,6 @@ impl Sweep {
 /// # Panics
 /// If the settings are not those of a simulation.
 pub fn run_seed(
-    settings: &RunConfig,
-    seed: u64,
-    runs_dir: Option<&Path>,
-    interrupted: &AtomicBool,
-) -> anyhow::Result<SeedOutcome> {
-    run_seed_with_properties(settings, seed, runs_dir, interrupted).map(|result| result.summary)
-}
-
-/// Like [`run_seed`], and also returns the properties that a sweep adds up.
-#[doc(hidden)]
-pub fn run_seed_with_properties(
     settings: &RunConfig,
     seed: u64,
     runs_dir: Option<&Path>,

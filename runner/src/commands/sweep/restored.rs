@@ -16,13 +16,9 @@ use crate::verdict::outcome::of_counts;
 ///
 /// # Errors
 /// Returns an error if `defect` is not the name of a planted bug.
-pub fn run_seed_with_old_copies(seed: u64, defect: Option<&str>) -> anyhow::Result<SeedOutcome> {
-    run_seed(seed, defect).map(|(result, _)| result)
-}
-
 pub(super) fn run_seed(seed: u64, defect: Option<&str>) -> anyhow::Result<(SeedOutcome, Vec<Event>)> {
     let defect: Option<Defect> = defect.map(str::parse).transpose().context("--defect")?;
-    let (ran, events) = match restored::run_with_history(seed, defect.into_iter().collect()) {
+    let (ran, events) = match restored::run(seed, defect.into_iter().collect()) {
         Ok((ran, events)) => (Ok(ran), events),
         Err(why) => (Err(why), Vec::new()),
     };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Event, SeedOutcome};
-use tribunal_store::defect::{Defect, TimingDefect};
+use tribunal_store::defect::Defect;
 use tribunal_world_simulation::slow_links::{self, Outcome};
 
 use crate::support::nanos;
@@ -19,17 +19,9 @@ pub const SLOW_LINKS_HEADLINE: &str = "slow links: ";
 ///
 /// # Errors
 /// Returns an error if `defect` is not the name of a planted bug.
-#[doc(hidden)]
-pub fn run_seed_with_slow_links(seed: u64, defect: Option<&str>) -> anyhow::Result<SeedOutcome> {
-    run_seed(seed, defect).map(|(result, _)| result)
-}
-
 pub(super) fn run_seed(seed: u64, defect: Option<&str>) -> anyhow::Result<(SeedOutcome, Vec<Event>)> {
-    let timing_defect = defect.and_then(TimingDefect::named);
-    let other = defect.filter(|_| timing_defect.is_none());
-    let other: Option<Defect> = other.map(str::parse).transpose().context("--defect")?;
-
-    let (ran, events) = match slow_links::run_with_history(seed, other.into_iter().collect(), timing_defect) {
+    let defect: Option<Defect> = defect.map(str::parse).transpose().context("--defect")?;
+    let (ran, events) = match slow_links::run(seed, defect.into_iter().collect()) {
         Ok((ran, events)) => (Ok(ran), events),
         Err(why) => (Err(why), Vec::new()),
     };

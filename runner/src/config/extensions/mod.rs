@@ -19,7 +19,7 @@ use itertools::Itertools as _;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_history::names::{UnknownName, with_suggestion};
-use tribunal_workload::{MORE_WORKLOADS, Workload as BuiltIn};
+use tribunal_workload::Workload as BuiltIn;
 use tribunal_world_process::SystemFile;
 use tribunal_world_process::system::file::{ClientKind, NamedFault, Nodes, Spanned, SystemFileError, Words};
 
@@ -182,7 +182,6 @@ impl Extensions {
                 let named = workload.get_ref();
                 let mut known: Vec<&str> = extensions.workload_names().collect();
                 known.extend(BuiltIn::ALL.map(BuiltIn::name));
-                known.extend(MORE_WORKLOADS.iter().map(|(name, _)| *name));
                 if !known.contains(&named.as_str()) {
                     return Err((workload.span(), UnknownName::new("workload", named, known).to_string()));
                 }
@@ -316,9 +315,10 @@ fn parse_custom_workload(
     validate_name(name)?;
     let mistake = |message: &str| Err((name.span(), message.to_owned()));
     let has_operations = table.operations.is_some() || table.command.is_some();
-    // A file keeps its own workload if a later release adds one with the same name.
-    let is_newer = MORE_WORKLOADS.iter().any(|(newer, _)| newer == name.get_ref());
-    if name.get_ref().parse::<BuiltIn>().is_ok() || is_newer && !has_operations {
+    // System files had workloads of their own with these names before they were built in.
+    let is_replaced =
+        |built_in| has_operations && matches!(built_in, BuiltIn::Log | BuiltIn::Listing | BuiltIn::RwRegister);
+    if name.get_ref().parse().is_ok_and(|built_in| !is_replaced(built_in)) {
         let is_empty = !has_operations && table.reads.is_empty();
         return match is_empty && table.setup.is_empty() && table.last.is_empty() {
             true => Ok(None),
@@ -326,7 +326,7 @@ fn parse_custom_workload(
         };
     }
     let is_declared = file.details().is_ok_and(|details| details.has_declared_client());
-    if is_declared || !matches!(file.client, ClientKind::Command(..)) {
+    if is_declared || matches!(file.client, ClientKind::Etcd(_)) {
         return mistake("your own workload needs a table [client] with a `command`");
     }
     let base = table_workload::WorkloadBase::new(name.get_ref(), table.reads, table.setup, table.last)?;

@@ -159,22 +159,10 @@ fn stopped_model_result(operations: &[Operation], stop: StopReason) -> ModelResu
             format!("the model's steps exceed a limit: raise {}", limit.flag()),
         ),
     };
-    let count = |ending| operations.iter().filter(|operation| operation.ending == ending).count();
-    let judgement = HistoryVerdict {
-        outcome,
-        consistency: Consistency::Linearizable,
-        specification: NAME.to_owned(),
-        partitions: 0,
-        operations: operations.len(),
-        reads: 0,
-        indeterminate: count(Ending::Info),
-        failed: count(Ending::Fail),
-        certificates_verified: 0,
-        steps: 0,
-        engine: String::new(),
-        detail,
-        findings: Vec::new(),
-    };
+    let mut judgement = HistoryVerdict::from_counts(NAME, Consistency::Linearizable, operations);
+    judgement.outcome = outcome;
+    judgement.partitions = 0;
+    judgement.detail = detail;
     ModelResult {
         judgement,
         sensitivity: None,

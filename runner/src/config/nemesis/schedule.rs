@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use tribunal_history::{FaultKind, Schedule};
-use tribunal_nemesis::{
-    Exclusion, Plan, Retarget, cover_any_node, cover_leader, draw_with, make_room_for_pauses, together,
-};
+use tribunal_nemesis::{Exclusion, Plan, Retarget, cover_any_node, cover_leader, make_room_for_pauses, together};
 
 use crate::config::capabilities::Leadership;
 use crate::config::nemesis::pauses;
@@ -103,7 +101,7 @@ fn draw_sequential_faults(spec: &RunSpec, mut plan: Plan) -> Schedule {
         // Other faults have no effect on a paused node, so they get the second half of the time.
         let half = spec.time_limit / 2;
         plan.time_limit = half;
-        let mut others = draw_with(&plan, &names);
+        let mut others = tribunal_nemesis::draw(&plan, &names);
         for step in &mut others.steps {
             step.at_ms += half.as_millis() as u64;
         }
@@ -116,7 +114,7 @@ fn draw_sequential_faults(spec: &RunSpec, mut plan: Plan) -> Schedule {
         if is_leader_unknown && names.is_empty() {
             make_room_for_pauses(&mut plan);
         }
-        return ensure_leader_is_targeted(spec, draw_with(&plan, &names));
+        return ensure_leader_is_targeted(spec, tribunal_nemesis::draw(&plan, &names));
     }
     plan.aims_at_spares = plan.spares > 0;
     let membership = Plan {
@@ -126,8 +124,8 @@ fn draw_sequential_faults(spec: &RunSpec, mut plan: Plan) -> Schedule {
         ..plan.clone()
     };
     plan.kinds = others;
-    let faults = ensure_leader_is_targeted(spec, draw_with(&plan, &names));
-    together([faults, tribunal_nemesis::draw(&membership)])
+    let faults = ensure_leader_is_targeted(spec, tribunal_nemesis::draw(&plan, &names));
+    together([faults, tribunal_nemesis::draw(&membership, &[])])
 }
 
 /// Makes sure that the node which does the work is among the targets.

@@ -171,7 +171,7 @@ pub(crate) fn draw_triggered_fault(kind: FaultKind, seed: u64) -> Option<Fault> 
     untargeted_node_fault(kind).or_else(|| {
         // Five nodes are enough for every kind. The trigger replaces the target.
         let plan = Plan::new(seed, 5, [kind].into(), Duration::from_secs(10));
-        tribunal_nemesis::draw(&plan)
+        tribunal_nemesis::draw(&plan, &[])
             .steps
             .into_iter()
             .map(|step| step.fault)

@@ -22,8 +22,9 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
 use itertools::Itertools as _;
-use tribunal_checker::{ConsistencyModel, Options, convergence};
+use tribunal_checker::{CheckError, Consistency, Options, convergence};
 use tribunal_history::FaultKind;
+use tribunal_workload::KeyRotation;
 use tribunal_workload::definition::{Profile, Protocol, Workload};
 use tribunal_world_process::{DiskMode, Snapshots};
 
@@ -32,7 +33,6 @@ pub(crate) use self::nemesis::SequenceTooLong;
 #[cfg(feature = "bundled")]
 pub(crate) use self::nemesis::needs_volatile_disk;
 use crate::config::capabilities::{BackendFeature, Capabilities, Defaults, SystemTraits};
-use crate::config::check::SpecificationUnderModel;
 use crate::config::client::SystemClient;
 use crate::config::extensions::Extensions;
 use crate::config::nemesis::tables::SequenceFile;
@@ -154,22 +154,14 @@ pub(crate) fn resolve(
     let default_ok_min = time_limit.as_secs_f64() * 10.0_f64.min(clients.rate / 4.0) / slowdown;
 
     let (specification, consistency) = resolve_guarantee(config, &capabilities.system, &*clients.workload)?;
-    let extended_model = consistency.filter(|model| model.basic().is_none());
     let checks = CheckSpec {
-        extended_model,
-        history: history_checks(
-            &request,
-            clients.workload.name(),
-            specification,
-            extended_model,
-            registry,
-        )?,
+        history: history_checks(&request, clients.workload.name(), specification, registry)?,
         extensions: request.extensions.clone(),
         options: Options {
             time: Some(config.check_time),
             memory_bytes: config.check_memory,
             steps: config.check_steps,
-            consistency: consistency.map(ConsistencyModel::nearest),
+            consistency,
             ..Options::default()
         },
         liveness_bound: config.liveness_bound.unwrap_or(DEFAULT_LIVENESS_BOUND),
@@ -205,6 +197,10 @@ pub(crate) fn resolve(
         },
         unavailable: Vec::from_iter(fallback),
     };
+
+    if profile.rotates_keys {
+        spec.system.key_rotation = Some(KeyRotation::default());
+    }
 
     // The order matters: each step reads what the earlier ones wrote into `spec`. For example, `--max-outage` sets the
     // default interval between faults, and pile-ups depend on the faults and the triggers.
@@ -442,7 +438,6 @@ fn history_checks(
     request: &RunRequest<'_>,
     name: &str,
     specification: Option<&str>,
-    extended_model: Option<ConsistencyModel>,
     registry: &Registry,
 ) -> anyhow::Result<Vec<Arc<dyn Check>>> {
     let mut checks = Vec::from_iter(request.extensions.model(name));
@@ -454,13 +449,7 @@ fn history_checks(
     let own = specification.filter(|_| checks.is_empty());
     let selected = request.selection.checks.iter().map(String::as_str);
     for check in own.into_iter().chain(selected).unique() {
-        checks.push(match extended_model.filter(|_| Some(check) == own) {
-            Some(model) => Arc::new(SpecificationUnderModel {
-                specification: check.to_owned(),
-                model,
-            }),
-            None => registry.checks().get(check)?,
-        });
+        checks.push(registry.checks().get(check)?);
     }
     checks.extend(request.extensions.checks(name));
 
@@ -476,7 +465,7 @@ fn resolve_guarantee<'a>(
     config: &RunConfig,
     system: &SystemTraits,
     workload: &'a dyn Workload,
-) -> anyhow::Result<(Option<&'a str>, Option<ConsistencyModel>)> {
+) -> anyhow::Result<(Option<&'a str>, Option<Consistency>)> {
     let own = workload.specification();
     let workload = workload.name();
     let (source, name) = match (&config.consistency, system.guarantees.get(workload)) {
@@ -495,9 +484,11 @@ fn resolve_guarantee<'a>(
     }
 
     let model = consistency_model(name).map_err(|error| anyhow!("{source}: {error}"))?;
-    if let Some(own) = own.filter(|_| model.basic().is_none()) {
-        tribunal_checker::check_under(own, model, &[], &Options::default())
-            .map_err(|error| anyhow!("{source}: {error}"))?;
+    if let Some(own) = own
+        && let Err(error @ CheckError::NoSuchConsistency { .. }) =
+            tribunal_checker::check(own, &[], &Options::default().under(model))
+    {
+        bail!("{source}: {error}");
     }
     Ok((own, Some(model)))
 }

@@ -196,7 +196,7 @@ fn sequence_that_conflicts_with_exclusion_gets_warning() {
 
 #[test]
 fn run_accepts_and_stores_every_model_of_transactions() {
-    for model in ConsistencyModel::all().filter(|model| model.nearest().is_of_transactions()) {
+    for model in Consistency::ALL.into_iter().filter(|model| model.is_of_transactions()) {
         let spec = resolved(&["--workload=append", "--consistency", model.name()], |_| {}).unwrap();
         assert_eq!(spec.checks.settings().consistency, [model.name()]);
 

@@ -133,23 +133,6 @@ impl RunSpec {
         }
         spec
     }
-
-    /// Returns a default run without what [`complete_default_run`] has added, and any other run as it is.
-    #[cfg(feature = "bundled")]
-    pub(crate) fn without_default_additions(&self) -> Self {
-        if self.config.nemesis.is_some() || self.config.time_limit.is_some() || !self.has_walk() {
-            return self.clone();
-        }
-
-        let mut spec = self.without_walk();
-        let flags = &mut spec.record.flags;
-        flags.retain(|flag, _| !["final-restart", "quorum", "write-once-keys"].contains(&flag.as_str()));
-        flags.insert("time-limit".to_owned(), format!("{}s", spec.time_limit.as_secs()));
-        if let Some(list) = flags.get_mut("nemesis") {
-            *list = itertools::join(list.split(',').filter(|name| *name != NAME), ",");
-        }
-        spec
-    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use tribunal_checker::ConsistencyModel;
+use tribunal_checker::Consistency;
 use tribunal_history::NodeId;
 use tribunal_reports::shell_word;
 use tribunal_workload::maelstrom::Kind;
@@ -32,7 +32,7 @@ pub struct MaelstromSettings {
     #[arg(long, value_delimiter = ',', conflicts_with = "node_count", value_name = "NAMES")]
     nodes: Vec<NodeId>,
     /// How long to run the workload
-    #[arg(alias = "duration", long, default_value = "60", value_parser = seconds, value_name = "SECONDS")]
+    #[arg(long, default_value = "60", value_parser = seconds, value_name = "SECONDS")]
     pub(crate) time_limit: Duration,
     /// Total operations per second; 0 sends none
     #[arg(long, default_value = "5", value_parser = parse_rate, value_name = "RATE")]
@@ -50,10 +50,10 @@ pub struct MaelstromSettings {
     #[arg(long, default_value = "0", value_parser = parse_percent, value_name = "PERCENT")]
     loss: f64,
     /// Faults to inject
-    #[arg(alias = "faults", long, value_delimiter = ',', value_parser = ["partition", "kill", "pause", tribunal_nemesis::walk::NAME], value_name = "FAULTS")]
+    #[arg(long, value_delimiter = ',', value_parser = ["partition", "kill", "pause", tribunal_nemesis::walk::NAME], value_name = "FAULTS")]
     pub(crate) nemesis: Vec<String>,
     /// Approximate length of each fault and of the gap after it; shortened to fit the time limit
-    #[arg(alias = "fault-interval", long, default_value = "10", value_parser = positive_seconds, value_name = "SECONDS")]
+    #[arg(long, default_value = "10", value_parser = positive_seconds, value_name = "SECONDS")]
     pub(crate) nemesis_interval: Duration,
     /// Fraction of operations that must succeed: `total`, or a number from 0 to 1 [default: any]
     #[arg(long, value_parser = parse_availability, value_name = "FRACTION")]
@@ -63,7 +63,7 @@ pub struct MaelstromSettings {
         long, value_delimiter = ',', default_value = "strict-serializable", value_parser = consistency_model,
         value_name = "MODELS"
     )]
-    pub(crate) consistency_models: Vec<ConsistencyModel>,
+    pub(crate) consistency_models: Vec<Consistency>,
     /// Number of keys in use at a time [default: depends on the workload]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000), value_name = "COUNT")]
     pub(crate) key_count: Option<u32>,

@@ -6,6 +6,7 @@ pub mod maelstrom;
 mod recorded;
 #[doc(hidden)]
 pub mod secrets;
+pub mod stored;
 pub mod values;
 
 use std::ffi::OsString;
@@ -101,7 +102,7 @@ pub struct RunConfig {
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long)]
     pub(crate) no_pile_ups: bool,
     /// How long to run the workload under faults [default: 30s; 50s with the default faults; 60s in simulation]
-    #[arg(help_heading = WORKLOAD, alias = "duration", long, value_parser = positive_duration, value_name = "TIME")]
+    #[arg(help_heading = WORKLOAD, long, value_parser = positive_duration, value_name = "TIME")]
     pub(crate) time_limit: Option<Duration>,
     /// Client timeout; an operation that times out is indeterminate [default: 1s, or that of the system file]
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long, value_parser = positive_duration, value_name = "TIME")]
@@ -110,10 +111,10 @@ pub struct RunConfig {
     ///
     /// It can also name one sequence. The default is kills, pauses and isolations, and without --time-limit, `majority-walk`.
     /// A system file adds link delays and its own faults.
-    #[arg(help_heading = FAULTS, alias = "faults", long, value_name = "FAULTS")]
+    #[arg(help_heading = FAULTS, long, value_name = "FAULTS")]
     pub(crate) nemesis: Option<String>,
     /// Mean time from the start of one fault to the next [default: 2s to 4s, so that every kind gets a turn]
-    #[arg(help_heading = FAULTS, alias = "fault-interval", hide_short_help = true, long, value_parser = positive_duration, value_name = "TIME")]
+    #[arg(help_heading = FAULTS, hide_short_help = true, long, value_parser = positive_duration, value_name = "TIME")]
     pub(crate) nemesis_interval: Option<Duration>,
     /// Whether faults wait for the store [default: adaptive for a system file, unless --time-limit or
     /// --nemesis-interval is set]
@@ -168,7 +169,7 @@ pub struct RunConfig {
     /// Also tear writes within a 512-byte sector, which few disks do
     #[arg(help_heading = CRASH_TEST, hide_short_help = true, long, requires = "crash_test")]
     pub(crate) torn_sectors: bool,
-    /// With `--from`, try only the state in this directory of a finding; `tribunal rerun` sets it
+    /// Try only the state in this directory of a finding; `tribunal rerun` sets it
     #[arg(help_heading = CRASH_TEST, hide_short_help = true, long, value_name = "DIR")]
     #[serde(skip)]
     pub(crate) crash_state: Option<PathBuf>,
@@ -435,8 +436,3 @@ pub fn draw_seed() -> anyhow::Result<u64> {
     // Short enough to be read aloud.
     Ok(u64::from_le_bytes(bytes) % 1_000_000_000)
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::RunConfig as Settings;

@@ -16,6 +16,7 @@ use tribunal_world_process::System;
 
 use super::RunConfig;
 use super::secrets::redact_value;
+use super::stored::current_defect_names;
 use super::values::Limit;
 use crate::config::quorum::suitable_workloads;
 
@@ -77,6 +78,9 @@ impl RunConfig {
         let manifest = Manifest::load_within(from, "run.json");
         let manifest = manifest.with_context(|| format!("{} is not a run directory", from.display()))?;
         let mut flags = manifest.config;
+        if let Some(names) = flags.get_mut("defect") {
+            *names = current_defect_names(names);
+        }
         let path = from.join("run.json");
         let path = path.display();
         for (flag, own, prefix, verb) in [

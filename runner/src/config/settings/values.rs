@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use tribunal_checker::{Consistency, ConsistencyModel, convergence};
+use tribunal_checker::{Consistency, convergence};
 use tribunal_clients::{Isolation, Url, UrlError};
 use tribunal_history::Value;
 use tribunal_history::names::UnknownName;
@@ -67,9 +67,9 @@ pub enum ModelNameError {
     )]
     Unsupported {
         /// The closest weaker model.
-        weaker: ConsistencyModel,
+        weaker: Consistency,
         /// The closest stronger model.
-        stronger: ConsistencyModel,
+        stronger: Consistency,
     },
     /// Any other name.
     #[error(transparent)]
@@ -77,29 +77,19 @@ pub enum ModelNameError {
 }
 
 /// Parses the name of a consistency model.
-pub fn consistency_model(text: &str) -> Result<ConsistencyModel, ModelNameError> {
+pub fn consistency_model(text: &str) -> Result<Consistency, ModelNameError> {
     if text == convergence::EVENTUAL {
         return Err(ModelNameError::Eventual);
     }
-    if let Some([weaker, stronger]) = ConsistencyModel::closest_to(text) {
+    if let Some([weaker, stronger]) = Consistency::closest_to(text) {
         return Err(ModelNameError::Unsupported { weaker, stronger });
     }
-    let known = ConsistencyModel::all()
-        .map(ConsistencyModel::name)
+    let known = Consistency::ALL
+        .into_iter()
+        .map(Consistency::name)
         .chain([convergence::EVENTUAL]);
     let unknown = || UnknownName::new("consistency model", text, known).listed_as("consistency");
-    ConsistencyModel::named(text).ok_or_else(|| ModelNameError::Unknown(unknown()))
-}
-
-/// Parses the name of a basic consistency model.
-pub fn consistency(text: &str) -> Result<Consistency, String> {
-    Consistency::named(text).ok_or_else(|| {
-        let known = Consistency::ALL.iter().map(|model| model.name());
-        let known = known.chain([convergence::EVENTUAL]);
-        UnknownName::new("consistency model", text, known)
-            .listed_as("consistency")
-            .to_string()
-    })
+    Consistency::named(text).ok_or_else(|| ModelNameError::Unknown(unknown()))
 }
 
 /// Parses `all` or the name of an isolation level.

@@ -43,7 +43,7 @@ use tribunal_world::{TaskLost, World};
 use tribunal_world_process::{Cluster, Harness};
 
 use crate::checks::agreement::{ANSWER_WITHIN, Agreement, Members};
-use crate::checks::observations::{FollowerProbeResult, Measurements, Observations};
+use crate::checks::observations::{FollowerProbeResult, Observations};
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::capabilities::ReplicaComparison;
 use crate::config::spec::RunSpec;
@@ -93,7 +93,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     }
 
     /// Runs all phases, and adds to `seen` the observations that are not part of the history.
-    pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) -> Measurements {
+    pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) {
         // A walk has clients of its own for its spare node, which is a member only briefly.
         let spare_is_for_walk =
             self.spec.system.can_add_nodes && !self.spec.nemesis.kinds.contains(&FaultKind::MemberGrow);
@@ -111,7 +111,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
                 seen.started = false;
                 seen.harness_errors.push(error.to_string());
                 self.stop.store(true, Ordering::SeqCst);
-                return Measurements::default();
+                return;
             }
         };
         self.start_clients(&mut clients).await;
@@ -123,39 +123,30 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             clients_stopped,
         } = self.run_safety_phase(clients, schedule, seen).await;
         keys.main.extend(first_keys);
+        seen.follower_reads = follower_reads;
+        seen.clients_stopped = Some(clients_stopped);
 
         let followers = self.run_liveness_phase(&walk, seen).await;
-        let followers = self.failed_failover(&walk, seen).or(followers);
-        let quorum = match walk.outage {
-            None => self.probe_quorum(&mut keys.main, seen).await,
-            Some(_) => None,
-        };
-        let partial_partitions = self.probe_partial_partitions(seen).await;
-        let may_restart = self.spec.config.final_restart && !self.has_workload_ended() && walk.outage.is_none();
-        let has_final_restart = may_restart && self.final_restart(&keys.main, seen).await;
-        let set_history = match keys.set.take() {
-            Some(history) => Some(self.finish_set(history, seen).await),
-            None => None,
-        };
-        let of_final_reads = match self.is_stopped() {
-            true => Measurements::default(),
-            false => self.run_final_reads(keys, seen).await,
-        };
-        let (recall, missed_write) = self.recall_majorities(seen).await.unzip();
-        Measurements {
-            followers,
-            follower_reads,
-            clients_stopped: Some(clients_stopped),
-            quorum,
-            has_final_restart,
-            partial_partitions,
-            set_history,
-            walk_moves: self.moves_in_history_time(&walk),
-            walk_openings: walk.openings.iter().map(ToString::to_string).collect(),
-            properties: Vec::from_iter(recall),
-            missed_write: missed_write.flatten(),
-            ..of_final_reads
+        seen.followers = self.failed_failover(&walk, seen).or(followers);
+        if walk.outage.is_none() {
+            seen.quorum = self.probe_quorum(&mut keys.main, seen).await;
         }
+        seen.partial_partitions = self.probe_partial_partitions(seen).await;
+        let may_restart = self.spec.config.final_restart && !self.has_workload_ended() && walk.outage.is_none();
+        seen.has_final_restart = may_restart && self.final_restart(&keys.main, seen).await;
+        if let Some(history) = keys.set.take() {
+            seen.set_history = Some(self.finish_set(history, seen).await);
+        }
+        if !self.is_stopped() {
+            self.run_final_reads(keys, seen).await;
+        }
+        if let Some((recall, missed_write)) = self.recall_majorities(seen).await {
+            seen.properties.push(recall);
+            seen.missed_write = missed_write;
+        }
+
+        seen.walk_moves = self.moves_in_history_time(&walk);
+        seen.walk_openings = walk.openings.iter().map(ToString::to_string).collect();
     }
 
     /// Shows that the workload's clients work, and returns the keys that this has written.
@@ -272,7 +263,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     }
 
     /// Reads each key through each node, and compares the replicas.
-    async fn run_final_reads(&self, keys: UsedKeys, seen: &mut Observations) -> Measurements {
+    async fn run_final_reads(&self, keys: UsedKeys, seen: &mut Observations) {
         let profile = self.spec.clients.workload.profile();
         let clock = self.world.env().clock();
 
@@ -299,25 +290,20 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
         }
         if self.is_stopped() {
-            return Measurements::default();
+            return;
         }
 
         self.progress.stage(Stage::FinalReads);
         self.begin_phase(Phase::FinalReads);
         let mut reads = self.read_on_each_node(keys.main, true, seen).await;
-        let mut unreadable_keys = self.find_unreadable_keys(&mut reads, seen).await;
+        seen.unreadable_keys = self.find_unreadable_keys(&mut reads, seen).await;
         let has_read_all = reads.iter().all(|node| node.unread.is_empty());
-        let extra_final_reads = self.read_rest_of_walk(&keys.rest_of_walk, &mut reads, seen).await;
+        seen.extra_final_reads = self.read_rest_of_walk(&keys.rest_of_walk, &mut reads, seen).await;
         if has_read_all {
-            unreadable_keys = self.find_unreadable_keys(&mut reads, seen).await;
+            seen.unreadable_keys = self.find_unreadable_keys(&mut reads, seen).await;
         }
         seen.final_reads = Some(reads);
         self.compare_replicas(seen).await;
-        Measurements {
-            extra_final_reads,
-            unreadable_keys,
-            ..Measurements::default()
-        }
     }
 
     /// Reads `keys` through each node. The final reads use the client numbers as process IDs, so earlier rounds

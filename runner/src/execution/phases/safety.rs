@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{Phase, Schedule};
-use tribunal_nemesis::drive::{NemesisResult, drive_with_walks};
+use tribunal_nemesis::drive::{NemesisResult, drive};
 use tribunal_nemesis::walk::{WalkLink, WalkResult};
 use tribunal_workload::Recorder as _;
 use tribunal_world::World;
@@ -63,7 +63,7 @@ impl<W: World> PhaseRunner<'_, W> {
                 let (worker, generator) = state.worker_and_generator();
                 let must_wait = |load: &Arc<LoadControl>| load.is_paused() || !load.has_spare_rate();
                 let is_paused = || is_quiet.load(Ordering::Relaxed) || load.as_ref().is_some_and(must_wait);
-                tribunal_workload::drive::work_with_pauses(worker, generator, limit, is_paused).await
+                tribunal_workload::drive::work(worker, generator, limit, is_paused).await
             }));
         }
 
@@ -84,7 +84,16 @@ impl<W: World> PhaseRunner<'_, W> {
             let nemesis_result = match &is_over {
                 Some(is_over) => self.run_adaptive_nemesis(&mut target, schedule, &link, is_over).await,
                 None => {
-                    tribunal_nemesis::drive(env, &mut target, self.recorder, schedule, limit, self.ends_workload).await
+                    drive(
+                        env,
+                        &mut target,
+                        self.recorder,
+                        (schedule, None),
+                        None,
+                        limit,
+                        self.ends_workload,
+                    )
+                    .await
                 }
             };
 
@@ -162,7 +171,7 @@ impl<W: World> PhaseRunner<'_, W> {
                 .nemesis
                 .adaptive_timing
                 .map(|bounds| bounds.to_adaptive_timing(&observer));
-            let nemesis_result = drive_with_walks(
+            let nemesis_result = drive(
                 env,
                 target,
                 recorder,

@@ -1,6 +1,6 @@
 //! Says in one line what a test has shown.
 
-use tribunal_checker::{Consistency, ConsistencyModel};
+use tribunal_checker::Consistency;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Finding, Outcome, PropertyClass};
 
@@ -68,9 +68,9 @@ fn describe_violation(properties: &[Assessed], findings: &[Finding]) -> String {
 /// Says what happened: the anomaly with its key, or the first sentence of the finding if its class says too little.
 pub(crate) fn describe_finding(finding: &Finding) -> String {
     let title = tribunal_history::phantom::title(finding);
-    let model = ConsistencyModel::named(&finding.property).filter(|model| *model != Consistency::Invariant.into());
+    let model = Consistency::named(&finding.property).filter(|model| *model != Consistency::Invariant);
     let key = finding.key.as_ref().map(|key| format!("key {key}"));
-    match (model.map(ConsistencyModel::violated), finding.class) {
+    match (model.map(Consistency::violated), finding.class) {
         (_, AnomalyClass::BrokenPromise) | (None, AnomalyClass::WrongAnswer | AnomalyClass::NotLinearizable) => {
             let first = finding.sentence.split(". ").next().unwrap_or_default();
             first.trim_end_matches('.').to_owned()
@@ -150,9 +150,9 @@ mod tests {
             not_tried: vec![FaultKind::Isolate],
         };
         assert_eq!(
-            crate::verdict::headline(
+            headline(
                 RunOutcome::InsufficientCoverage,
-                &[coverage.property()],
+                &[crate::batch::earlier::read_property(&coverage.property(&[], &[]))],
                 &[],
                 String::new
             ),

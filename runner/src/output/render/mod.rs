@@ -84,7 +84,6 @@ pub(crate) fn property(assessed: &Assessed) -> Property {
     }
 }
 
-/// For the released types that hold a rendered row.
 impl From<Assessed> for Property {
     fn from(assessed: Assessed) -> Self {
         property(&assessed)

@@ -33,13 +33,7 @@ pub(crate) fn evaluate_run(
     name: String,
     commands: Vec<String>,
 ) -> TestResults {
-    let FinishedRun {
-        spec,
-        seen,
-        load,
-        measured,
-        ..
-    } = finished;
+    let FinishedRun { spec, seen, load, .. } = finished;
     let end_ns = checked.events.last().map_or(0, Event::time_ns);
     let run = RunSummary {
         name,
@@ -71,9 +65,9 @@ pub(crate) fn evaluate_run(
     let mut draft = TestResults {
         course: Course {
             is_cut_short: seen.is_cut_short,
-            has_final_restart: measured.has_final_restart,
-            walk_openings: measured.walk_openings.clone(),
-            exits: measured.exits.clone(),
+            has_final_restart: seen.has_final_restart,
+            walk_openings: seen.walk_openings.clone(),
+            exits: seen.exits.clone(),
             exceptions: Vec::new(),
         },
         properties: results.properties,
@@ -208,11 +202,6 @@ impl ReportWithoutHistory {
         Ok((rendered.report, dir.path().to_owned()))
     }
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use crate::compat::report::{ReportDraft, ReportDraft as Draft};
 
 #[cfg(test)]
 mod tests {

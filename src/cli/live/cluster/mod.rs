@@ -44,10 +44,10 @@ pub struct ClusterArgs {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..), value_name = "PORT")]
     base_port: Option<u16>,
     /// Faults to inject continuously; see `tribunal list faults` [default: none]
-    #[arg(alias = "faults", long, value_name = "FAULTS")]
+    #[arg(long, value_name = "FAULTS")]
     nemesis: Option<String>,
     /// Mean time from the start of one fault to the next
-    #[arg(alias = "fault-interval", long, default_value = "4s", value_parser = positive_duration, value_name = "TIME")]
+    #[arg(long, default_value = "4s", value_parser = positive_duration, value_name = "TIME")]
     nemesis_interval: Duration,
     /// Seed for the faults [default: random]
     #[arg(long)]
@@ -153,7 +153,7 @@ fn run_until_interrupted(args: ClusterArgs, system: System, kinds: BTreeSet<Faul
         };
         let commands = async {
             let print = |change: &str| printer.print(&format!("on request: {change}"));
-            let served = async { socket?.serve_with(cluster.target(), &printer.active, print).await };
+            let served = async { socket?.serve(cluster.target(), &printer.active, print).await };
             if let Err(error) = served.await {
                 say!("warning: this cluster cannot receive commands: {error}");
                 std::future::pending::<()>().await;
@@ -182,9 +182,18 @@ async fn inject_faults(
     printer: &FaultPrinter,
     stop: &AtomicBool,
 ) {
-    let schedule = tribunal_nemesis::draw(plan);
+    let schedule = tribunal_nemesis::draw(plan, &[]);
     let env = ToolEnv::new(plan.seed);
-    tribunal_nemesis::drive(&env, &mut target, printer, &schedule, plan.time_limit, stop).await;
+    tribunal_nemesis::drive(
+        &env,
+        &mut target,
+        printer,
+        (&schedule, None),
+        None,
+        plan.time_limit,
+        stop,
+    )
+    .await;
 }
 
 /// Prints the actions of the nemesis.

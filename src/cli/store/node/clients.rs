@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
-use tribunal_store::real::NodeOptions;
+use tribunal_store::real::NodeConfig;
 use tribunal_store::service::RequestLimits;
 
 #[derive(Clone, Debug, Args)]
@@ -35,8 +35,8 @@ pub(super) struct ClientFlags {
 }
 
 impl ClientFlags {
-    pub(super) fn apply(&self, options: NodeOptions) -> NodeOptions {
-        let mut limits = RequestLimits::default();
+    pub(super) fn apply(&self, config: &mut NodeConfig) {
+        let limits = &mut config.limits;
         if self.max_request_bytes > 0 {
             limits.request_bytes = self.max_request_bytes;
         }
@@ -45,10 +45,11 @@ impl ClientFlags {
         }
         limits.learners = self.max_learners;
         limits.strict_reconfig_check = self.strict_reconfig_check;
-        options
-            .request_limits(limits)
-            .max_concurrent_streams(self.max_concurrent_streams.unwrap_or(0))
-            .cors(self.cors.clone())
-            .grpc_keepalive(self.grpc_keepalive_interval, self.grpc_keepalive_timeout)
+        config.cors_origins.clone_from(&self.cors);
+
+        // As in etcd, a zero disables each of these.
+        config.concurrent_streams_max = self.max_concurrent_streams.filter(|count| *count > 0);
+        let keepalive = (self.grpc_keepalive_interval, self.grpc_keepalive_timeout);
+        config.keepalive = Some(keepalive).filter(|(interval, timeout)| !interval.is_zero() && !timeout.is_zero());
     }
 }

@@ -12,9 +12,9 @@ use anyhow::{Context as _, bail};
 use clap::{Arg, ArgAction, Args, Command};
 use itertools::Itertools as _;
 use tribunal_store::consensus::{ENTRIES_KEPT, QUOTA_BYTES};
-use tribunal_store::defect::{Defect, TimingDefect};
+use tribunal_store::defect::Defect;
 use tribunal_store::flags::{FlagKind, Translator};
-use tribunal_store::real::{DiskKind, NodeConfig, NodeOptions, Retention, ServerSettings, run_with_options};
+use tribunal_store::real::{DiskKind, NodeConfig, Retention};
 use tribunal_store::service::ETCD_VERSION;
 
 use crate::cli::console::output::OutputArgs;
@@ -142,16 +142,15 @@ pub fn run(args: NodeArgs) -> CommandResult {
     }
     let threads = args.threads.get();
     let logging = args.monitoring.logging();
-    let config = node_config(args.clone()).map_err(usage_error)?;
+    let config = node_config(args).map_err(usage_error)?;
     logging.install().map_err(usage_error)?;
-    let options = node_options(&args).map_err(usage_error)?;
     let mut builder = match threads {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
     let runtime = builder.worker_threads(threads).enable_all().build();
     let runtime = runtime.context("cannot start the async runtime")?;
-    let ended = runtime.block_on(run_with_options(config, options, wait_for_interrupt()));
+    let ended = runtime.block_on(tribunal_store::real::run(config, wait_for_interrupt()));
     ended.inspect_err(|error| logging.report(error))?;
     Ok(0)
 }
@@ -166,31 +165,6 @@ pub(in crate::cli) fn etcd_flag_translator() -> Translator {
     let command = NodeArgs::augment_args(OutputArgs::augment_args(Command::new("node")));
     let flags = command.get_arguments();
     Translator::new(flags.filter_map(|flag| Some((flag.get_long()?.to_owned(), kind(flag)))))
-}
-
-fn node_options(args: &NodeArgs) -> anyhow::Result<NodeOptions> {
-    let options = NodeOptions::from(server_settings(args)?)
-        .listen_client_http_urls(args.listen_client_http_urls.clone())
-        .notify_systemd(true)
-        .timing_defect(args.defect.iter().find_map(|name| TimingDefect::named(name)))
-        .enable_grpc_gateway(args.enable_grpc_gateway)
-        .host_whitelist(args.host_whitelist.clone());
-    args.security.add_to(args.monitoring.apply(args.clients.apply(options)))
-}
-
-fn server_settings(args: &NodeArgs) -> anyhow::Result<ServerSettings> {
-    let [client_tls, peer_tls] = args.security.tls_files();
-    let (token_ttl, bcrypt_cost) = args.security.token_ttl_and_bcrypt_cost();
-    Ok(ServerSettings {
-        client_tls,
-        peer_tls,
-        token_ttl: Some(token_ttl),
-        bcrypt_cost: Some(bcrypt_cost),
-        metrics_urls: args.listen_metrics_urls.clone(),
-        // As in etcd, 0 selects the default.
-        progress_period: Some(args.watch_progress_notify_interval).filter(|period| !period.is_zero()),
-        retention: parse_retention(&args.auto_compaction_mode, &args.auto_compaction_retention)?,
-    })
 }
 
 /// Parses the history to keep. A plain number is a number of hours or of revisions.
@@ -224,8 +198,7 @@ fn node_config(args: NodeArgs) -> anyhow::Result<NodeConfig> {
         "volatile" => DiskKind::Volatile,
         other => bail!("--disk {other:?} is neither real nor volatile"),
     };
-    let defects = args.defect.iter().filter(|name| TimingDefect::named(name).is_none());
-    let defects = defects.map(|name| name.parse::<Defect>()).try_collect()?;
+    let defects = args.defect.iter().map(|name| name.parse::<Defect>()).try_collect()?;
     let data_dir = args.data_dir.unwrap_or_else(|| format!("{}.etcd", args.name).into());
     let is_new = std::fs::read_dir(&data_dir).map_or(true, |mut files| files.next().is_none());
     if args.force_new_cluster && is_new {
@@ -234,12 +207,8 @@ fn node_config(args: NodeArgs) -> anyhow::Result<NodeConfig> {
             data_dir.display()
         );
     }
-    Ok(NodeConfig {
-        name: args.name,
-        data_dir,
-        listen_client_urls: args.listen_client_urls,
+    let mut config = NodeConfig {
         advertise_client_urls,
-        listen_peer_urls: args.listen_peer_urls,
         advertise_peer_urls,
         initial_cluster,
         joins: args.initial_cluster_state == "existing",
@@ -257,8 +226,20 @@ fn node_config(args: NodeArgs) -> anyhow::Result<NodeConfig> {
         defects,
         evidence: args.evidence,
         incarnation: args.incarnation,
-        seed: None,
-    })
+        retention: parse_retention(&args.auto_compaction_mode, &args.auto_compaction_retention)?,
+        client_http_urls: args.listen_client_http_urls,
+        has_gateway: args.enable_grpc_gateway,
+        host_whitelist: args.host_whitelist,
+        // As in etcd, 0 selects the default.
+        progress_period: Some(args.watch_progress_notify_interval).filter(|period| !period.is_zero()),
+        metrics_urls: args.listen_metrics_urls,
+        basic_metrics: args.monitoring.has_basic_metrics(),
+        notifies_systemd: true,
+        ..NodeConfig::alone(&args.name, data_dir, args.listen_client_urls, args.listen_peer_urls)
+    };
+    args.clients.apply(&mut config);
+    args.security.apply(&mut config)?;
+    Ok(config)
 }
 
 /// Returns the members that `--initial-cluster` names, each with its URLs; only this one if it names none.

@@ -1,7 +1,7 @@
 //! The flags of `tribunal node` for its log and metrics.
 
 use clap::Args;
-use tribunal_store::real::{LogFormat, LogLevel, Logging, NodeOptions};
+use tribunal_store::real::{LogFormat, LogLevel, Logging};
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct MonitoringFlags {
@@ -34,7 +34,7 @@ impl MonitoringFlags {
             .outputs(self.log_outputs.clone())
     }
 
-    pub fn apply(&self, options: NodeOptions) -> NodeOptions {
-        options.basic_metrics(self.metrics == "basic")
+    pub fn has_basic_metrics(&self) -> bool {
+        self.metrics == "basic"
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use clap::Args;
 use tribunal_store::api::TOKEN_TTL;
-use tribunal_store::real::{BCRYPT_COST, NodeOptions, TlsFiles, TlsLimits, TokenKind};
+use tribunal_store::real::{BCRYPT_COST, NodeConfig, TlsFiles, TlsLimits, TlsPolicy, TokenKind};
 
 /// Certificates for clients and members, and users, with the names of etcd's flags.
 #[derive(Clone, Debug, Args)]
@@ -90,32 +90,29 @@ pub(super) struct SecurityFlags {
 }
 
 impl SecurityFlags {
-    /// Adds the settings that are not part of [`SecurityFlags::tls_files`] and [`SecurityFlags::token_ttl_and_bcrypt_cost`].
-    pub fn add_to(&self, mut options: NodeOptions) -> anyhow::Result<NodeOptions> {
+    pub fn apply(&self, config: &mut NodeConfig) -> anyhow::Result<()> {
         ensure!(
             self.tls_min_version <= self.tls_max_version,
             "--tls-min-version is newer than --tls-max-version"
         );
-        if let Some((cert, key)) = self
+        [config.client_tls, config.peer_tls] = self.tls_files();
+        config.peer_client_identity = self
             .peer_client_cert_file
             .clone()
-            .zip(self.peer_client_key_file.clone())
-        {
-            options = options.peer_client_certificate(cert, key);
-        }
-        Ok(options
-            .auth_token(TokenKind::open(&self.auth_token)?)
-            .peer_skip_client_san_verification(self.peer_skip_client_san_verification)
-            .only_tls12(self.tls_max_version == "TLS1.2"))
-    }
+            .zip(self.peer_client_key_file.clone());
+        config.tls_policy = TlsPolicy {
+            only_tls12: self.tls_max_version == "TLS1.2",
+            skips_address_check: self.peer_skip_client_san_verification,
+        };
 
-    /// Returns the lifetime of a token and the cost of a hash.
-    pub fn token_ttl_and_bcrypt_cost(&self) -> (Duration, u32) {
-        (Duration::from_secs(self.auth_token_ttl), self.bcrypt_cost)
+        config.tokens = TokenKind::open(&self.auth_token)?;
+        config.token_ttl = Duration::from_secs(self.auth_token_ttl);
+        config.bcrypt_cost = self.bcrypt_cost;
+        Ok(())
     }
 
     /// Returns the certificates for clients, then those for members.
-    pub fn tls_files(&self) -> [TlsFiles; 2] {
+    fn tls_files(&self) -> [TlsFiles; 2] {
         let clients = TlsFiles {
             cert_file: self.cert_file.clone(),
             key_file: self.key_file.clone(),

@@ -377,7 +377,7 @@ impl<E: Env> Node<E> {
                 membership.log_id().map_or(0, |entry| entry.index + 1),
                 membership.nodes().map(|(id, _)| *id).collect(),
             ),
-            learners: membership.membership().learner_ids().collect(),
+            learners: membership.membership().non_write_voter_ids().collect(),
             acknowledged: acknowledged.map(|index| (metrics.current_term, index)),
         }))
     }

@@ -236,7 +236,7 @@ impl<E: Env> Node<E> {
                     return Err(ApiError::peer_url_exists());
                 }
                 if *learner {
-                    let learners = membership.learner_ids().filter(|id| nodes[id].stays_learner);
+                    let learners = membership.non_write_voter_ids().filter(|id| nodes[id].stays_learner);
                     if learners.count() >= self.inner.limits.learners {
                         return Err(ApiError::too_many_learners());
                     }
@@ -341,7 +341,7 @@ impl<E: Env> Node<E> {
         let is_waiting = |stored: &StoredMembership| {
             let membership = stored.membership();
             let is_promised = membership.get_node(&own).is_some_and(|member| !member.stays_learner);
-            is_promised && membership.learner_ids().any(|id| id == own)
+            is_promised && membership.non_write_voter_ids().any(|id| id == own)
         };
         // The status comes from the metrics, which may be published after the entry is applied.
         self.inner
@@ -533,7 +533,7 @@ fn learner_ready_for_promotion<E: Env>(metrics: &RaftMetrics<Types<E>>) -> Optio
     let last = metrics.last_log_index?;
     let promised = |id: &u64| membership.get_node(id).is_some_and(|member| !member.stays_learner);
     let is_ready = |id: &u64| match_index(metrics, *id).is_some_and(|matched| matched + LAG_MAX >= last);
-    membership.learner_ids().find(|id| promised(id) && is_ready(id))
+    membership.non_write_voter_ids().find(|id| promised(id) && is_ready(id))
 }
 
 /// Translates an error of openraft, which tells whether the change was appended.

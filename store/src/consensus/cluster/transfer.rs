@@ -1,8 +1,8 @@
 //! Transfers of leadership.
 //!
-//! Once openraft begins a transfer, the leader accepts no writes and sends no heartbeats, and cannot take that back. If
-//! the target does not take over, the cluster is down until an election. So the leader first checks, while it keeps
-//! serving, that the target responds and keeps up.
+//! Once openraft begins a transfer, the leader accepts no writes and sends no heartbeats. If the target does not take
+//! over, the cluster is down until an election. So the leader first checks, while it keeps serving, that the target
+//! responds and keeps up.
 
 use std::time::Duration;
 

@@ -179,12 +179,8 @@ impl<E: Env> Channel<E> {
     }
 
     /// Sends a snapshot piece by piece, and asks the receiver to install it. An interrupted transfer resumes where it
-    /// stopped, because the receiver says where the next piece begins.
-    pub async fn send_snapshot<A: DeserializeOwned>(
-        &mut self,
-        vote: Vote,
-        snapshot: &StoredSnapshot<E>,
-    ) -> Result<A, SnapshotError> {
+    /// stopped, because the receiver says where the next piece begins. Returns the receiver's vote.
+    pub async fn send_snapshot(&mut self, vote: Vote, snapshot: &StoredSnapshot<E>) -> Result<Vote, SnapshotError> {
         // A receiver with a full disk fails every time, so the attempts become rarer.
         if self.interrupted_snapshots > 1 {
             E::Runtime::sleep(self.heartbeat * (1 << self.interrupted_snapshots.min(7))).await;
@@ -208,12 +204,12 @@ impl<E: Env> Channel<E> {
         result
     }
 
-    async fn transfer_snapshot<A: DeserializeOwned>(
+    async fn transfer_snapshot(
         &mut self,
         vote: Vote,
         snapshot: &StoredSnapshot<E>,
         cursor: &mut TransferCursor,
-    ) -> Result<A, SnapshotError> {
+    ) -> Result<Vote, SnapshotError> {
         let content = snapshot.id();
         let length = snapshot.length();
         while cursor.offset < length {
@@ -233,7 +229,11 @@ impl<E: Env> Channel<E> {
         }
 
         // A repeated request waits for the installation that the first one began, so it may take any time.
-        let request = wire::encode(&InstallRequest { vote, content, length });
+        let request = wire::encode(&InstallRequest {
+            vote: vote.into(),
+            content,
+            length,
+        });
         let install_ms = length.saturating_mul(1000) / INSTALL_BYTES_PER_SECOND;
         let within = self.heartbeat * INSTALL_HEARTBEATS + Duration::from_millis(install_ms);
         let response = loop {
@@ -243,7 +243,7 @@ impl<E: Env> Channel<E> {
             }
         };
         match decode(wire::INSTALL, &response)? {
-            InstallResponse::Answered(response) => Ok(response),
+            InstallResponse::Answered(vote) => Ok(vote.into()),
             InstallResponse::Missing => Err(CallError::Refused("it lost pieces of the snapshot".to_owned()).into()),
         }
     }

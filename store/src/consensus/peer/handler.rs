@@ -1,7 +1,9 @@
 //! The handler of calls from other members.
 
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest};
+use openraft::LogIdOptionExt as _;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use openraft_rt::WatchReceiver as _;
 use tribunal_env::{Clock as _, Env};
 use tribunal_history::{MemberId, Term};
 
@@ -11,7 +13,7 @@ use crate::consensus::node::Node;
 use crate::consensus::requests::lease;
 use crate::consensus::storage::header::log_digest_of;
 use crate::consensus::storage::machine::to_raft_snapshot;
-use crate::consensus::types::Types;
+use crate::consensus::types::{Types, Vote};
 use crate::consensus::wire::{
     self, AppendPiece, AppendPieceResponse, CompareRequest, ForwardedChange, ForwardedCommand, HandshakeRequest,
     InstallRequest, InstallResponse, MemberDetails, MemberStatus, ProposeResponse, SnapshotChunk,
@@ -33,7 +35,7 @@ const RAFT_METHODS: [&str; 7] = [
     wire::TRANSFER,
 ];
 
-type InstallResult<E> = Result<InstallResponse<SnapshotResponse<Types<E>>>, HandlerError>;
+type InstallResult = Result<InstallResponse, HandlerError>;
 
 /// Answers the calls of other members; every transport delivers to it.
 #[derive(Clone)]
@@ -94,15 +96,14 @@ impl<E: Env> PeerHandler<E> {
                 Ok(wire::encode(&response))
             }
             wire::VOTE => {
-                let request: VoteRequest<Types<E>> = decode_request(method, &body)?;
-                self.reject_removed_candidate(&request)?;
+                let request = self.vote_request(method, &body)?;
                 let answer = raft.vote(request).await.map_err(|e| to_failed_error(&e))?;
-                Ok(wire::encode(&answer))
+                Ok(wire::encode(&wire::raft::VoteResponse::new(&answer)))
             }
             wire::PRE_VOTE => {
-                let request: VoteRequest<Types<E>> = decode_request(method, &body)?;
-                self.reject_removed_candidate(&request)?;
+                let request = self.vote_request(method, &body)?;
                 let answer = raft.pre_vote(request).await.map_err(|e| to_failed_error(&e))?;
+                let answer = wire::raft::VoteResponse::new(&answer);
                 let log_digest = self.node.inner.log.log_digest();
 
                 // A restored log may have no entry to compare with that of a candidate from before the restore, so the
@@ -125,11 +126,11 @@ impl<E: Env> PeerHandler<E> {
                 Ok(wire::encode(&Box::pin(self.install_snapshot(request)).await?))
             }
             wire::TRANSFER => {
-                let request: TransferLeaderRequest<Types<E>> = decode_request(method, &body)?;
-                let answer = Box::pin(raft.handle_transfer_leader(request))
+                let request: wire::raft::TransferRequest = decode_request(method, &body)?;
+                let answer = Box::pin(raft.handle_transfer_leader(request.into_raft()))
                     .await
                     .map_err(|e| to_failed_error(&e))?;
-                Ok(wire::encode(&answer))
+                Ok(wire::encode(&wire::raft::TransferResponse::new(answer)))
             }
             wire::PROPOSE => {
                 let forwarded: ForwardedCommand = decode_request(method, &body)?;
@@ -205,8 +206,10 @@ impl<E: Env> PeerHandler<E> {
     }
 
     async fn handle_append(&self, body: &[u8], is_assembled: bool) -> Result<Bytes, HandlerError> {
-        let (request, before, lacks_quorum): (AppendEntriesRequest<Types<E>>, Option<Position>, Option<bool>) =
+        let (request, before, lacks_quorum): (wire::raft::AppendRequest, Option<Position>, Option<bool>) =
             wire::decode_with_trailers(wire::APPEND, body).map_err(to_refused_error)?;
+        let mut request = request.into_raft().map_err(to_refused_error)?;
+        guard_against_stale_stream(&mut request)?;
         if !is_assembled && !request.entries.is_empty() {
             self.node.inner.assembly.release_complete();
         }
@@ -230,8 +233,10 @@ impl<E: Env> PeerHandler<E> {
             self.node.check_log_prefix(before).map_err(to_refused_error)?;
         }
 
-        let response = self.node.append_from_leader(request).await?;
-        Ok(wire::encode(&response))
+        let last = request.last_log_id();
+        let result = self.node.raft().append_entries(request).await;
+        let result = result.map_err(|e| to_failed_error(&e))?;
+        Ok(wire::encode(&wire::raft::AppendResponse::new(result, last)))
     }
 
     /// Adds a piece to the snapshot that is being received, and returns where the next one begins. The first piece of
@@ -267,7 +272,7 @@ impl<E: Env> PeerHandler<E> {
 
     /// Checks the received snapshot and passes it to consensus. Until consensus has kept it, only a temporary file has
     /// changed.
-    async fn install_snapshot(&self, request: InstallRequest) -> InstallResult<E> {
+    async fn install_snapshot(&self, request: InstallRequest) -> InstallResult {
         let snapshots = self.node.snapshots();
         // Held to the end, so that a repeated request waits for the installation.
         let mut slot = self.node.inner.incoming.lock().await;
@@ -291,7 +296,7 @@ impl<E: Env> PeerHandler<E> {
         response
     }
 
-    async fn verify_and_offer(&self, request: &InstallRequest, incoming: SnapshotReceiver<E>) -> InstallResult<E> {
+    async fn verify_and_offer(&self, request: &InstallRequest, incoming: SnapshotReceiver<E>) -> InstallResult {
         if incoming.length() != request.length {
             return Ok(InstallResponse::Missing);
         }
@@ -303,24 +308,24 @@ impl<E: Env> PeerHandler<E> {
     }
 
     /// Passes a complete snapshot to consensus, unless it contradicts the committed log.
-    async fn offer_snapshot(&self, request: &InstallRequest, stored: StoredSnapshot<E>) -> InstallResult<E> {
-        self.node
-            .check_term_has_one_leader(&request.vote)
-            .map_err(to_refused_error)?;
+    async fn offer_snapshot(&self, request: &InstallRequest, stored: StoredSnapshot<E>) -> InstallResult {
+        let vote = Vote::from(request.vote);
+        self.node.check_term_has_one_leader(&vote).map_err(to_refused_error)?;
         let log_digest = log_digest_of(&stored).map_err(|e| to_failed_error(&e))?;
         self.node.check_log_digest(&log_digest).map_err(to_refused_error)?;
         let snapshot = to_raft_snapshot(stored).map_err(|e| to_failed_error(&e))?;
         let agreed = self
             .node
-            .check_committed_entries(Term(request.vote.leader_id.term), snapshot.meta.last_log_id);
+            .check_committed_entries(Term(vote.leader_id.term), snapshot.meta.last_log_id);
         agreed.map_err(to_refused_error)?;
 
         if self.node.has_planted_defect(Defect::StaleSnapshotInstalled) {
             let late = self.node.inner.machine.install_stale_snapshot(&snapshot).await;
             late.map_err(|e| to_failed_error(&e))?;
         }
-        let installed = self.node.install_from_leader(request.vote, snapshot, log_digest.last);
-        Ok(InstallResponse::Answered(installed.await?))
+        let response = self.node.raft().install_full_snapshot(vote, snapshot).await;
+        let response = response.map_err(|e| to_failed_error(&e))?;
+        Ok(InstallResponse::Answered(response.vote.into()))
     }
 
     /// Planted defect `stale-snapshot-installed`: a repeated request installs the snapshot again.
@@ -337,13 +342,17 @@ impl<E: Env> PeerHandler<E> {
         }
     }
 
-    fn reject_removed_candidate(&self, request: &VoteRequest<Types<E>>) -> Result<(), HandlerError> {
+    /// Decodes a request for a vote or a pre-vote, and rejects that of a removed member.
+    fn vote_request(&self, method: &str, body: &[u8]) -> Result<VoteRequest<Types<E>>, HandlerError> {
+        let leader = self.node.raft().metrics().borrow_watched().vote.leader_id.voted_for;
+        let request = decode_request::<wire::raft::VoteRequest>(method, body)?.into_raft::<E>(leader);
+
         let candidate = request.vote.leader_id.voted_for;
         if self.node.member_status(candidate) == MemberStatus::Removed {
             let why = format!("{} was removed from the cluster", MemberId(candidate));
             return Err(HandlerError::Refused(why));
         }
-        Ok(())
+        Ok(request)
     }
 
     async fn propose(&self, forwarded: ForwardedCommand) -> ProposeResponse {
@@ -363,6 +372,24 @@ impl<E: Env> PeerHandler<E> {
         };
         self.node.propose_for_peer(context, forwarded.command).await
     }
+}
+
+/// Rejects or repairs an append from a stream that its leader had already closed. Members of earlier versions send such
+/// appends, and openraft checks them only in a debug build, if at all.
+fn guard_against_stale_stream<E: Env>(request: &mut AppendEntriesRequest<Types<E>>) -> Result<(), HandlerError> {
+    // The sender may purge entries while the stream still reads them.
+    let expected = request.prev_log_id.next_index();
+    if let Some(first) = request.entries.first()
+        && first.log_id.index != expected
+    {
+        let why = format!("the entries begin at {} instead of {expected}", first.log_id.index);
+        return Err(HandlerError::Refused(why));
+    }
+
+    // The stream may also read the commit point of a later term, in which its own entries were replaced.
+    let term = request.vote.leader_id.term;
+    request.leader_commit.take_if(|commit| commit.leader_id.term > term);
+    Ok(())
 }
 
 /// Returns the error for a call that this version does not know.

@@ -9,7 +9,7 @@ use openraft::errors::{ErrorSource as _, RPCError, ReplicationClosed, StreamingE
 use openraft::impls::BoxedErrorSource;
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, StorageError};
@@ -26,8 +26,7 @@ use crate::consensus::divergence::log_digest::{DivergedPeers, LogDigest};
 use crate::consensus::requests::read::PendingReads;
 use crate::consensus::storage::log::LogStore;
 use crate::consensus::types::{Member, Snapshot, Types, Vote};
-use crate::consensus::{wire, workarounds};
-use crate::defect::TimingDefect;
+use crate::consensus::wire;
 use crate::folder::Folder;
 use crate::wal::snapshot::StoredSnapshot;
 
@@ -54,7 +53,8 @@ pub(in crate::consensus) struct Network<E: Env> {
     pub diverged: DivergedPeers,
     pub heartbeat: Duration,
     pub election: Duration,
-    pub defect: Option<TimingDefect>,
+    /// Planted defect `fixed-append-deadline`.
+    pub has_fixed_append_deadline: bool,
 }
 
 impl<E: Env> Network<E> {
@@ -160,28 +160,33 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
         &mut self,
         request: AppendEntriesRequest<Types<E>>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types<E>>, RPCError<Types<E>>> {
+    ) -> Result<AppendResult<Types<E>>, RPCError<Types<E>>> {
         // Every copy and piece is sent later, so a response proves the leadership at least as of this time.
         let sent = self.now();
         let vote = request.vote;
+        let previous = request.prev_log_id;
+        let last = request.last_log_id();
         let log = &self.network.log;
-        let before = request.prev_log_id.and_then(|before| log.position(before.index));
+        let before = previous.and_then(|before| log.position(before.index));
         // A message with entries must not change when it is repeated, or its transfer would start over.
         let lacks_quorum = request.entries.is_empty().then(|| !self.network.contact.has_leader());
-        let body = wire::encode(&(&request, before, lacks_quorum));
+        let body = wire::encode(&(wire::raft::AppendRequest::new(request), before, lacks_quorum));
 
         let response = if self.is_for_heartbeats {
             let is_leader = || log.vote().is_none_or(|own| own.leader_id.term <= vote.leader_id.term);
             self.channel.send_heartbeat(body, is_leader).await
-        } else if self.network.defect == Some(TimingDefect::FixedAppendDeadline) {
+        } else if self.network.has_fixed_append_deadline {
             self.channel.append_with_fixed_deadline(body).await
         } else {
             self.channel.append(body).await
         };
         let response = response.map_err(|error| self.rpc_error(error, RPCTypes::AppendEntries, sent))?;
 
-        let response = decode(wire::APPEND, &response)?;
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        let response: wire::raft::AppendResponse = decode(wire::APPEND, &response)?;
+        let response = response
+            .into_raft(previous, last)
+            .map_err(|error| unreachable_error(&error.to_string()))?;
+        if !matches!(response, Err(AppendError::HigherVote(_))) {
             self.record_leader_confirmation(Term(vote.leader_id.term), sent);
         }
         Ok(response)
@@ -196,12 +201,13 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
             return Err(unreachable_error(DIVERGED));
         }
 
+        let request = wire::raft::VoteRequest::new(&request);
         let bytes = self.send_election_rpc(wire::VOTE, RPCTypes::Vote, &request).await?;
-        let response: VoteResponse<Types<E>> = decode(wire::VOTE, &bytes)?;
-        if response.vote_granted {
+        let response: wire::raft::VoteResponse = decode(wire::VOTE, &bytes)?;
+        if response.is_granted {
             self.network.contact.note_granted_vote();
         }
-        Ok(response)
+        Ok(response.into_raft())
     }
 
     async fn pre_vote(
@@ -213,8 +219,9 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
             return Err(unreachable_error("the last election may still succeed"));
         }
 
+        let request = wire::raft::VoteRequest::new(&request);
         let bytes = self.send_election_rpc(wire::PRE_VOTE, RPCTypes::Vote, &request).await?;
-        let (answer, log_digest, instance): (_, LogDigest, Option<u64>) =
+        let (answer, log_digest, instance): (wire::raft::VoteResponse, LogDigest, Option<u64>) =
             wire::decode_with_trailers(wire::PRE_VOTE, &bytes)
                 .map_err(|error| unreachable_error(&error.to_string()))?;
         let is_replaced = match (&self.network.folder, instance) {
@@ -225,7 +232,7 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
         if self.network.diverged.record_comparison(self.target.0, has_diverged) {
             return Err(unreachable_error(DIVERGED));
         }
-        Ok(workarounds::without_committed_flag(answer))
+        Ok(answer.into_raft())
     }
 
     async fn full_snapshot(
@@ -237,8 +244,8 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
     ) -> Result<SnapshotResponse<Types<E>>, StreamingError<Types<E>>> {
         let sent = self.now();
         let send = self.channel.send_snapshot(vote, &snapshot.snapshot);
-        let response: SnapshotResponse<Types<E>> = match E::Runtime::select2(send, cancel).await {
-            Select2::First(Ok(response)) => response,
+        let response = match E::Runtime::select2(send, cancel).await {
+            Select2::First(Ok(vote)) => SnapshotResponse::new(vote),
             // As `Unreachable`, because openraft would retry after a timeout without a pause.
             Select2::First(Err(SnapshotError::Call(error))) => {
                 return Err(Unreachable::from_string(error.to_string()).into());
@@ -262,10 +269,11 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
         request: TransferLeaderRequest<Types<E>>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types<E>>, RPCError<Types<E>>> {
+        let request = wire::raft::TransferRequest::new(&request);
         let response = self
             .send_election_rpc(wire::TRANSFER, RPCTypes::TransferLeader, &request)
             .await?;
-        decode(wire::TRANSFER, &response)
+        decode(wire::TRANSFER, &response).map(wire::raft::TransferResponse::into_raft)
     }
 
     fn backoff(&self) -> Option<Backoff> {

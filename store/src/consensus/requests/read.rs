@@ -180,6 +180,9 @@ impl<E: Env> Node<E> {
     /// Confirms with a quorum that this member leads, and returns the index that a read must wait for: the commit index
     /// when the confirmation began, or the leader's first entry if that is later.
     async fn confirm_read_index(&self, deadline: Duration) -> ReadIndexResponse {
+        if self.has_resumed_leadership() {
+            return self.local_read_index();
+        }
         if self.has_planted_defect(Defect::ReadWithoutQuorum)
             && let Some(response) = self.read_index_without_quorum()
         {
@@ -221,7 +224,7 @@ impl<E: Env> Node<E> {
         })
     }
 
-    /// Planted defect `follower-serves-linearizable-read`: returns this member's own applied index.
+    /// Planted defects `follower-serves-linearizable-read` and `leader-restore`: returns this member's own applied index.
     fn local_read_index(&self) -> ReadIndexResponse {
         match self.inner.machine.applied_progress().get().checked_sub(1) {
             Some(index) => ReadIndexResponse::At {

@@ -401,7 +401,7 @@ impl<E: Env> Node<E> {
         if self.has_planted_defect(Defect::ForwardTwice) {
             return AttemptOutcome::NotAppended;
         }
-        if self.has_planted_defect(Defect::LostAnswerTakenForRefusal) {
+        if self.has_planted_defect(Defect::TimeoutReportedAsFailure) {
             return AttemptOutcome::Failed(ApiError::too_many_requests());
         }
         AttemptOutcome::Failed(ApiError::timed_out())

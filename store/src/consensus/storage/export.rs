@@ -59,6 +59,6 @@ fn raft_metadata(meta: &SnapshotMeta) -> RaftMetadata {
         index: last.map_or(0, |last| last.index),
         term: last.map_or(0, |last| last.leader_id.term),
         voters: membership.voter_ids().collect(),
-        learners: membership.learner_ids().collect(),
+        learners: membership.non_write_voter_ids().collect(),
     }
 }

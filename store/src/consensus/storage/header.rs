@@ -53,16 +53,19 @@ pub(in crate::consensus) fn encode_header(
     extensions: &HeaderExtensions,
 ) -> Result<Vec<u8>, io::Error> {
     let header = SnapshotHeader { chain, meta, removed };
-    let bytes = postcard::to_allocvec(&(header, &extensions.checkpoints)).map_err(io::Error::other)?;
-    if !extensions.published.is_empty() {
-        return postcard::to_extend(&(&extensions.quota_alarms, &extensions.published), bytes)
-            .map_err(io::Error::other);
-    }
-    // Omitted when empty, so that the snapshot is identical to the one that an earlier version writes.
-    if extensions.quota_alarms.is_empty() {
-        return Ok(bytes);
-    }
-    postcard::to_extend(&extensions.quota_alarms, bytes).map_err(io::Error::other)
+    let HeaderExtensions {
+        checkpoints,
+        quota_alarms,
+        published,
+    } = extensions;
+
+    // Empty fields at the end are omitted, so that the snapshot is identical to the one that an earlier version writes.
+    let bytes = match (quota_alarms.is_empty(), published.is_empty()) {
+        (_, false) => postcard::to_vec(&(header, checkpoints, quota_alarms, published)),
+        (false, true) => postcard::to_vec(&(header, checkpoints, quota_alarms)),
+        (true, true) => postcard::to_vec(&(header, checkpoints)),
+    };
+    bytes.map_err(io::Error::other)
 }
 
 /// Returns the committed log that a snapshot describes.

@@ -137,7 +137,7 @@ impl<E: Env> LogStore<E> {
         self.compares_logs = defects.is_empty();
         self.may_truncate_committed = defects
             .iter()
-            .any(|defect| defect.hides_data_loss() || *defect == Defect::OtherPastKept);
+            .any(|defect| defect.hides_data_loss() || *defect == Defect::DivergedStateKept);
         self
     }
 
@@ -744,7 +744,7 @@ fn encode_payload(payload: &Payload) -> Bytes {
         Payload::Normal(proposal) => proposal.payload().clone(),
         Payload::Membership(membership) => {
             let encoded =
-                postcard::to_allocvec(membership).unwrap_or_else(|error| panic!("a membership serializes: {error}"));
+                postcard::to_vec(membership).unwrap_or_else(|error| panic!("a membership serializes: {error}"));
             let mut bytes = BytesMut::with_capacity(1 + encoded.len());
             bytes.put_u8(2);
             bytes.put_slice(&encoded);

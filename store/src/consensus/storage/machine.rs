@@ -559,7 +559,7 @@ impl<E: Env> Machine<E> {
         });
         // The snapshot's name records this batch, so that a start can detect a log that is older than the snapshot.
         let batch = self.log.wal().durable_batch();
-        let is_kept = self.snapshots.keep_after(term, index, batch, stored).await?;
+        let is_kept = self.snapshots.keep(term, index, batch, stored).await?;
         if is_kept && meta.last_log_id.is_some() {
             self.log.record_durable_snapshot(index).await?;
         }

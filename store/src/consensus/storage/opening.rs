@@ -37,7 +37,7 @@ impl<E: Env> OpenedStorage<E> {
         };
         let others = settings.peers.iter().map(|peer| peer.name.as_str());
         let others: Vec<&str> = others.filter(|name| *name != settings.name).collect();
-        let trusts = settings.defects.contains(&Defect::FolderNotChecked);
+        let trusts = settings.defects.contains(&Defect::DataDirectoryNotChecked);
         let (folder, watermark) = if trusts {
             (None, None)
         } else {

@@ -76,7 +76,7 @@ pub async fn restore<E: Env>(
     let chunks = std::iter::from_fn(|| frozen.next(&state).map(|part| frozen.seal(part)));
     let stored = snapshots.write(&header, chunks).await?;
     let batch = log.wal().durable_batch();
-    snapshots.keep_after(term, last, batch, stored).await?;
+    snapshots.keep(term, last, batch, stored).await?;
     log.record_durable_snapshot(last).await.map_err(io)?;
     // From here on, a member can start from the directory.
     folder.begin().await?;

@@ -17,7 +17,7 @@ async fn keepalive_stream_ends_with_request_in_every_api_version() {
             assert_eq!((status, ttls), (200, vec![json!("600"), Value::Null]), "{prefix}");
         }
     };
-    member.run(member.options(), test).await;
+    member.run(member.config(), test).await;
 }
 
 #[tokio::test]
@@ -30,5 +30,5 @@ async fn early_stream_error_sets_http_status() {
         assert_eq!((status, &error["grpc_code"]), (401, &json!(16)), "{response}");
         assert_eq!(error["message"], "etcdserver: invalid auth token");
     };
-    member.run(member.options(), test).await;
+    member.run(member.config(), test).await;
 }

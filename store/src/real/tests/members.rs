@@ -15,7 +15,15 @@ async fn accepted_members(member: Member, limits: RequestLimits, is_learner: boo
             accepted += usize::from(member.call("", "cluster/member/add", request).await.0 == 200);
         }
     };
-    member.run(member.options().request_limits(limits), test).await;
+    member
+        .run(
+            NodeConfig {
+                limits,
+                ..member.config()
+            },
+            test,
+        )
+        .await;
     accepted
 }
 

@@ -12,8 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
-use super::{DiskKind, NodeConfig, NodeOptions, ServerSettings, run_with_options};
-use crate::consensus::{ENTRIES_KEPT, QUOTA_BYTES};
+use super::{NodeConfig, run};
 
 const CLIENT: u16 = 2379;
 const PEER: u16 = 2380;
@@ -35,46 +34,28 @@ impl Member {
         vec![format!("http://{}", self.address(port))]
     }
 
-    fn options(self) -> NodeOptions {
-        NodeOptions::from(ServerSettings {
+    /// Returns the configuration of a cluster of this member alone. [`Member::run`] sets its directory.
+    fn config(self) -> NodeConfig {
+        NodeConfig {
+            heartbeat_ms: 50,
+            election_ms: 500,
             metrics_urls: self.urls(METRICS),
-            bcrypt_cost: Some(4),
-            ..ServerSettings::default()
-        })
+            bcrypt_cost: 4,
+            ..NodeConfig::alone("n1", "".into(), self.urls(CLIENT), self.urls(PEER))
+        }
     }
 
     /// Runs a cluster of this member alone, and the test once it is healthy.
-    async fn run(self, options: NodeOptions, test: impl Future<Output = ()>) {
+    async fn run(self, mut config: NodeConfig, test: impl Future<Output = ()>) {
         let directory = tempfile::tempdir().expect("a directory");
-        let config = NodeConfig {
-            name: "n1".to_owned(),
-            data_dir: directory.path().join("data"),
-            listen_client_urls: self.urls(CLIENT),
-            advertise_client_urls: self.urls(CLIENT),
-            listen_peer_urls: self.urls(PEER),
-            advertise_peer_urls: self.urls(PEER),
-            initial_cluster: vec![("n1".to_owned(), self.urls(PEER))],
-            joins: false,
-            forces_new_cluster: false,
-            cluster_token: "test".to_owned(),
-            heartbeat_ms: 50,
-            election_ms: 500,
-            snapshot_count: 100_000,
-            entries_kept: ENTRIES_KEPT,
-            quota_bytes: QUOTA_BYTES,
-            disk: DiskKind::Real,
-            defects: [].into(),
-            evidence: None,
-            incarnation: 0,
-            seed: None,
-        };
+        config.data_dir = directory.path().join("data");
         let test = async {
             while self.http(METRICS, "GET /health", "", "").await.0 != 200 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
             Box::pin(test).await;
         };
-        let ended = tokio::time::timeout(TIMEOUT, run_with_options(config, options, test)).await;
+        let ended = tokio::time::timeout(TIMEOUT, run(config, test)).await;
         ended.expect("the test ends in time").expect("the member runs");
     }
 

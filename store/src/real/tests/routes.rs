@@ -139,13 +139,17 @@ async fn all_listeners_require_credentials_for_api_routes() {
         let after = member.succeed(&token, "maintenance/status", json!({})).await;
         assert_eq!(after["header"]["revision"], before["header"]["revision"]);
     };
-    member.run(member.options(), test).await;
+    member.run(member.config(), test).await;
 }
 
 #[tokio::test]
 async fn separate_http_listener_works_with_gateway_disabled() {
     let member = Member(2);
-    let options = member.options().listen_client_http_urls(member.urls(HTTP));
+    let config = NodeConfig {
+        client_http_urls: member.urls(HTTP),
+        has_gateway: false,
+        ..member.config()
+    };
     let test = async {
         check_listener(member, HTTP, false, false, &PAGES).await;
         assert_eq!(member.http(CLIENT, "GET /health", "", "").await.0, 404);
@@ -156,13 +160,16 @@ async fn separate_http_listener_works_with_gateway_disabled() {
         let unknown = health.check(HealthCheckRequest { service }).await;
         assert_eq!(unknown.expect_err("no such service").code(), Code::NotFound);
     };
-    member.run(options.enable_grpc_gateway(false), test).await;
+    member.run(config, test).await;
 }
 
 #[tokio::test]
 async fn the_host_whitelist_applies_to_http_on_client_urls() {
     let member = Member(3);
-    let options = member.options().host_whitelist(vec!["store.test".into(), "::1".into()]);
+    let config = NodeConfig {
+        host_whitelist: vec!["store.test".into(), "::1".into()],
+        ..member.config()
+    };
     let test = async {
         for (host, expected) in [
             ("store.test", 200),
@@ -182,5 +189,5 @@ async fn the_host_whitelist_applies_to_http_on_client_urls() {
             .await
             .expect("gRPC is exempt");
     };
-    member.run(options, test).await;
+    member.run(config, test).await;
 }

@@ -18,11 +18,14 @@ const SECRET: &str = "a shared secret";
 const INVALID: &str = "etcdserver: invalid auth token";
 const OLD: &str = "etcdserver: revision of auth store is old";
 
-fn with_jwt(member: Member) -> NodeOptions {
+fn with_jwt(member: Member) -> NodeConfig {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), SECRET).expect("written");
     let kind = TokenKind::open(&format!("jwt,sign-method=HS256,priv-key={}", file.path().display()));
-    member.options().auth_token(kind.expect("valid"))
+    NodeConfig {
+        tokens: kind.expect("valid"),
+        ..member.config()
+    }
 }
 
 fn open_stream<T: Send + 'static>(token: &str) -> (UnboundedSender<T>, Request<impl Stream<Item = T> + use<T>>) {
@@ -75,7 +78,7 @@ async fn change_password_under_streams(member: Member, expected: &str) {
 async fn password_change_invalidates_open_streams() {
     let member = Member(6);
     member
-        .run(member.options(), change_password_under_streams(member, INVALID))
+        .run(member.config(), change_password_under_streams(member, INVALID))
         .await;
     member
         .run(with_jwt(member), change_password_under_streams(member, OLD))

@@ -156,13 +156,3 @@ async fn transfer_leadership(
         members[from].0, members[to].0
     ))
 }
-
-// Names from earlier releases.
-
-impl<H: AdminApi> Operator<H> {
-    #[cfg(not(without_aliases))]
-    #[doc(hidden)]
-    pub fn look_after(self: &Arc<Self>, fault: &Fault, nodes: &[NodeId]) -> PendingEffect {
-        self.start_maintenance(fault, nodes)
-    }
-}

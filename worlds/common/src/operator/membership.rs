@@ -130,16 +130,6 @@ impl Membership {
     }
 }
 
-// Names from earlier releases.
-
-impl Membership {
-    /// Deprecated alias of [`Membership::hosts`].
-    #[deprecated(note = "use `hosts`")]
-    pub fn places(&self) -> Vec<NodeId> {
-        self.hosts()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

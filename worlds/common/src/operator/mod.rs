@@ -106,15 +106,3 @@ fn format_nodes(nodes: &[NodeId]) -> String {
     let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     names.join(" ")
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{
-    AdminApi as Hands, AdminError as Refusal, ChangeHandle as Order, PendingEffect as Answer,
-    RemovalPermit as Departure,
-};
-
-/// Deprecated alias of [`Membership`].
-#[deprecated(note = "use `Membership`")]
-pub type Roster = Membership;

@@ -73,7 +73,7 @@ impl KeeperTask {
     /// Returns the command that starts a process of the agent with this task.
     pub(crate) fn into_command(mut self, name: &str) -> io::Result<Command> {
         self.parent = process::id();
-        let bytes = postcard::to_allocvec(&self).map_err(io::Error::other)?;
+        let bytes = postcard::to_vec(&self).map_err(io::Error::other)?;
         let mut command = agent_subcommand(name);
         command.env(VARIABLE, hex::encode(bytes));
         Ok(command)

@@ -152,7 +152,7 @@ pub enum Reply {
 /// # Errors
 /// Returns an error if the other side is gone.
 pub fn write(output: &mut impl Write, message: &impl Serialize) -> io::Result<()> {
-    let mut bytes = postcard::to_extend(message, vec![0; 4]).map_err(io::Error::other)?;
+    let mut bytes = postcard::serialize_with_flavor(message, vec![0; 4]).map_err(io::Error::other)?;
     let length = u32::try_from(bytes.len() - 4).map_err(io::Error::other)?;
     bytes[..4].copy_from_slice(&length.to_le_bytes());
     output.write_all(&bytes)?;

@@ -346,7 +346,7 @@ impl OperationLog {
 
     pub(crate) fn append(&mut self, mut operation: FileOperation, data: &[u8]) -> io::Result<()> {
         operation.delay = std::mem::replace(&mut self.last, Instant::now()).elapsed();
-        let header = postcard::to_allocvec(&operation).map_err(io::Error::other)?;
+        let header = postcard::to_vec(&operation).map_err(io::Error::other)?;
         let lengths = [header.len(), data.len()].map(|length| (length as u32).to_le_bytes());
         self.file.write_all(&[lengths.as_flattened(), &header, data].concat())
     }

@@ -7,21 +7,22 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use std::{io, thread};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, OpenFlags,
-    Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
-    ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
+    KernelConfig, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags,
+    XattrFlags,
 };
 use nix::fcntl::OFlag;
-use nix::sys::stat::{Mode, SFlag, mknod};
+use nix::sys::stat::{SFlag, mknod};
 use nix::sys::statvfs::statvfs;
 
 use crate::control::Control;
 use crate::recording::{FileAction, SyncScope};
-use crate::state::{DirectoryListing, DiskState, NewAttributes, to_errno};
+use crate::state::{DirectoryListing, DiskState, to_errno};
 
 /// How long the kernel may cache names and attributes, which nothing else changes.
 const CACHE_TTL: Duration = Duration::from_secs(3600);
@@ -143,6 +144,12 @@ fn reply_empty(reply: ReplyEmpty, result: Result<(), Errno>) {
 }
 
 impl Filesystem for Disk {
+    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        // With this, the parts of a large direct write would arrive in any order, and a short write would become `EIO`.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
+        Ok(())
+    }
+
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         reply_entry(reply, self.lock().lookup_entry(parent, name));
     }
@@ -158,33 +165,7 @@ impl Filesystem for Disk {
         answer!(reply, found, attributes => reply.attr(&CACHE_TTL, &attributes));
     }
 
-    fn setattr(
-        &self,
-        _: &Request,
-        number: INodeNo,
-        mode: Option<u32>,
-        user: Option<u32>,
-        group: Option<u32>,
-        size: Option<u64>,
-        accessed: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _: Option<SystemTime>,
-        _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
-        _: bool,
-        reply: ReplyAttr,
-    ) {
-        let new = NewAttributes {
-            mode,
-            user,
-            group,
-            size,
-            accessed,
-            modified,
-        };
+    fn setattr(&self, _: &Request, number: INodeNo, new: SetAttr, _: Option<FileHandle>, _: bool, reply: ReplyAttr) {
         let changed = self.lock().set_attributes(number, &new);
         answer!(reply, changed, attributes => reply.attr(&CACHE_TTL, &attributes));
     }
@@ -203,17 +184,21 @@ impl Filesystem for Disk {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: FileType,
+        mode: Mode,
+        umask: Mode,
         _: u32,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let kind = SFlag::from_bits_truncate(mode & SFlag::S_IFMT.bits());
-        if ![SFlag::S_IFREG, SFlag::S_IFIFO, SFlag::S_IFSOCK].contains(&kind) {
-            return reply.error(self.lock().reject_unsupported_call("device files", Errno::EPERM));
-        }
-        let make = |path: &Path| Ok(mknod(path, kind, Mode::empty(), 0)?);
+        let kind = match kind {
+            FileType::RegularFile => SFlag::S_IFREG,
+            FileType::NamedPipe => SFlag::S_IFIFO,
+            FileType::Socket => SFlag::S_IFSOCK,
+            _ => return reply.error(self.lock().reject_unsupported_call("device files", Errno::EPERM)),
+        };
+        let make = |path: &Path| Ok(mknod(path, kind, nix::sys::stat::Mode::empty(), 0)?);
         reply_entry(
             reply,
             self.lock()
@@ -226,9 +211,10 @@ impl Filesystem for Disk {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let make = |path: &Path| fs::create_dir(path);
@@ -239,7 +225,16 @@ impl Filesystem for Disk {
         );
     }
 
-    fn symlink(&self, _: &Request, parent: INodeNo, name: &OsStr, target: &Path, owner: Owner, reply: ReplyEntry) {
+    fn symlink(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         let make = |path: &Path| std::os::unix::fs::symlink(target, path);
         reply_entry(reply, self.lock().create((parent, name), (Some(owner), None), make));
     }
@@ -287,11 +282,12 @@ impl Filesystem for Disk {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        _: i32,
+        mode: Mode,
+        umask: Mode,
+        _: OpenFlags,
         _: bool,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let mut state = self.lock();
@@ -380,11 +376,32 @@ impl Filesystem for Disk {
         reply.ok();
     }
 
-    fn tmpfile(&self, _: &Request, _: INodeNo, _: u32, _: u32, _: i32, _: bool, _: Owner, reply: ReplyCreate) {
+    fn tmpfile(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyCreate,
+    ) {
         reply.error(self.lock().reject_unsupported_call("O_TMPFILE", Errno::ENOSYS));
     }
 
-    fn setxattr(&self, _: &Request, _: INodeNo, _: &OsStr, _: &[u8], _: i32, _: u32, reply: ReplyEmpty) {
+    fn setxattr(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: &OsStr,
+        _: &[u8],
+        _: XattrFlags,
+        _: u32,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
         reply.error(
             self.lock()
                 .reject_unsupported_call("extended attributes", Errno::ENOSYS),
@@ -445,10 +462,10 @@ impl Filesystem for Disk {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        reply_empty(reply, self.lock().allocate(number, offset, length, mode));
+        reply_empty(reply, self.lock().allocate(number, offset, length, mode.bits() as i32));
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {

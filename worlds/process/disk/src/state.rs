@@ -35,17 +35,6 @@ const PACED_SYNC: Duration = Duration::from_millis(1);
 /// The entries of a directory.
 pub(crate) type DirectoryListing = Vec<(INodeNo, FileType, OsString)>;
 
-/// The attributes that a request changes.
-#[derive(Debug)]
-pub(crate) struct NewAttributes {
-    pub(crate) mode: Option<u32>,
-    pub(crate) user: Option<u32>,
-    pub(crate) group: Option<u32>,
-    pub(crate) size: Option<u64>,
-    pub(crate) accessed: Option<TimeOrNow>,
-    pub(crate) modified: Option<TimeOrNow>,
-}
-
 /// A disk's files, faults and traps.
 #[derive(Debug)]
 pub(crate) struct DiskState {
@@ -346,26 +335,26 @@ impl DiskState {
         Ok(attributes)
     }
 
-    pub(crate) fn set_attributes(&mut self, number: INodeNo, new: &NewAttributes) -> Result<FileAttr, Errno> {
+    pub(crate) fn set_attributes(&mut self, number: INodeNo, new: &fuser::SetAttr) -> Result<FileAttr, Errno> {
         if let Some(size) = new.size {
             self.truncate(number, size)?;
         }
         // An open file may have no name any more. Its link in /proc must be followed, unlike a link of the program.
         let (below, follows) = match self.nodes.open_file_mut(number) {
             Ok(open) => {
-                open.modified = open.modified.filter(|_| new.modified.is_none());
+                open.modified = open.modified.filter(|_| new.mtime.is_none());
                 (PathBuf::from(format!("/proc/self/fd/{}", open.file.as_raw_fd())), true)
             }
             Err(_) => (self.nodes.backing_path(self.nodes.path(number)?), false),
         };
-        if new.user.is_some() || new.group.is_some() {
+        if new.uid.is_some() || new.gid.is_some() {
             let change = if follows { chown } else { lchown };
-            change(&below, new.user, new.group).map_err(to_errno)?;
+            change(&below, new.uid, new.gid).map_err(to_errno)?;
         }
         if let Some(mode) = new.mode {
-            fs::set_permissions(&below, Permissions::from_mode(mode & 0o7777)).map_err(to_errno)?;
+            fs::set_permissions(&below, Permissions::from_mode(mode.bits().into())).map_err(to_errno)?;
         }
-        if new.accessed.is_some() || new.modified.is_some() {
+        if new.atime.is_some() || new.mtime.is_some() {
             let spec = |time| match time {
                 None => TimeSpec::UTIME_OMIT,
                 Some(TimeOrNow::Now) => TimeSpec::UTIME_NOW,
@@ -376,11 +365,11 @@ impl DiskState {
             } else {
                 UtimensatFlags::NoFollowSymlink
             };
-            utimensat(AT_FDCWD, &below, &spec(new.accessed), &spec(new.modified), flags).map_err(to_errno)?;
+            utimensat(AT_FDCWD, &below, &spec(new.atime), &spec(new.mtime), flags).map_err(to_errno)?;
         }
 
-        let sets_time = new.modified.is_some() && new.size.is_none();
-        if self.log.is_some() && (sets_time || new.mode.or(new.user).or(new.group).is_some()) {
+        let sets_time = new.mtime.is_some() && new.size.is_none();
+        if self.log.is_some() && (sets_time || new.mode.is_some() || new.uid.or(new.gid).is_some()) {
             let FileAttr { perm, uid, gid, .. } = self.attributes(number)?;
             let attributes = Attributes {
                 mode: perm.into(),
@@ -428,7 +417,7 @@ impl DiskState {
     pub(crate) fn create(
         &mut self,
         (parent, name): (INodeNo, &OsStr),
-        (owner, mode): (Option<Owner>, Option<u32>),
+        (owner, mode): (Option<Owner>, Option<fuser::Mode>),
         make: impl FnOnce(&Path) -> io::Result<()>,
     ) -> Result<FileAttr, Errno> {
         let path = self.nodes.path(parent)?.join(name);
@@ -447,7 +436,7 @@ impl DiskState {
         }
         if let Some(mode) = mode {
             // The umask of this process must not apply.
-            let mode = mode & 0o7777 | if made.is_dir() { inherited } else { 0 };
+            let mode = u32::from(mode.bits()) | if made.is_dir() { inherited } else { 0 };
             fs::set_permissions(&below, Permissions::from_mode(mode)).map_err(to_errno)?;
         }
         if self.log.is_some() {

@@ -21,8 +21,6 @@ pub mod observer;
 
 mod data_files;
 mod recorded;
-mod single_node;
-mod start_options;
 mod startup;
 pub(crate) mod world;
 
@@ -35,7 +33,6 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
-use tribunal_clients::BuiltInClient;
 use tribunal_history::crash::NodeExit;
 use tribunal_history::status::Status;
 use tribunal_history::{MemberId, NodeId};
@@ -43,8 +40,6 @@ use tribunal_world::operator::Membership;
 use tribunal_world::recorder::ClusterRecorder;
 
 pub use self::recorded::RecordedCluster;
-pub use self::single_node::SingleNode;
-pub use self::start_options::StartOptions;
 use crate::clients::client::TonicClient;
 use crate::clients::factory::ClientFactory;
 use crate::clients::messages::{KnownLeader, MessageClient, ProtocolErrors};
@@ -71,7 +66,6 @@ pub use crate::support::status_fields::LeaderAnswer;
 pub use crate::system::config::ClusterConfig;
 pub use crate::system::layout::ASSERTIONS_PREFIX;
 use crate::system::layout::Layout;
-use crate::system::network_mode::NetworkMode;
 use crate::system::{DiskMode, System};
 #[doc(hidden)]
 pub use tribunal_agent::ThreadTimes;
@@ -93,37 +87,9 @@ impl Cluster {
     /// Starts the nodes and waits until all of them respond and agree on a leader.
     ///
     /// # Errors
-    /// Returns an error if no addresses are free, a directory cannot be created, a child exits, or the start takes too
-    /// long. Everything that was started is stopped first.
-    pub async fn start(config: ClusterConfig, recorder: Arc<dyn ClusterRecorder>) -> Result<Self, WorldError> {
-        let mode = NetworkMode::of(&config.system).unwrap_or_default();
-        Self::start_on(config, mode, recorder).await
-    }
-
-    /// Like [`Cluster::start`], on this network instead of the one that the system asks for.
-    ///
-    /// # Errors
-    /// Returns the errors of [`Cluster::start`], and an error if this machine does not allow the network.
-    pub async fn start_on(
-        config: ClusterConfig,
-        mode: NetworkMode,
-        recorder: Arc<dyn ClusterRecorder>,
-    ) -> Result<Self, WorldError> {
-        let settings = config.system.details()?.api;
-        let built_in = settings.map(|settings| Arc::new(BuiltInClient::new(settings.api, settings.options, None)));
-        Self::start_with(config, mode, recorder, StartOptions::default().client(built_in)).await
-    }
-
-    /// Like [`Cluster::start_on`], with further settings.
-    ///
-    /// # Errors
-    /// Returns the errors of [`Cluster::start_on`].
-    pub async fn start_with(
-        mut config: ClusterConfig,
-        mode: NetworkMode,
-        recorder: Arc<dyn ClusterRecorder>,
-        options: StartOptions,
-    ) -> Result<Self, WorldError> {
+    /// Returns an error if this machine does not allow the network, no addresses are free, a directory cannot be created, a
+    /// child exits, or the start takes too long. Everything that was started is stopped first.
+    pub async fn start(mut config: ClusterConfig, recorder: Arc<dyn ClusterRecorder>) -> Result<Self, WorldError> {
         if config.own_disks {
             // One simulated disk is enough. The store's own keeps synced data on a disk below it.
             for system in [Some(&mut config.system), config.upgrade_to.as_mut()]
@@ -137,9 +103,7 @@ impl Cluster {
         }
         let harness = Harness::current();
         // Opening a network or a host blocks.
-        let opened = harness.spawn_blocking("the cluster's start", move || {
-            Self::open(config, mode, recorder, options)
-        });
+        let opened = harness.spawn_blocking("the cluster's start", move || Self::open(config, recorder));
         let (monitor, after_build) = opened.await.unwrap_or(Err(WorldError::Closed))?;
         // From here on, dropping this kills what was started.
         let cluster = Self {
@@ -161,12 +125,10 @@ impl Cluster {
     /// Opens the hosts and the network, and assembles the parts of a cluster. No node is started yet.
     fn open(
         config: ClusterConfig,
-        mode: NetworkMode,
         recorder: Arc<dyn ClusterRecorder>,
-        options: StartOptions,
     ) -> Result<(Arc<Monitor>, host::StartHook), WorldError> {
         let nodes: Vec<NodeId> = (1..=config.nodes.saturating_add(config.spares)).map(NodeId).collect();
-        let deployment = open_deployment(&config, mode, &nodes)?;
+        let deployment = open_deployment(&config, config.network, &nodes)?;
         let spawner = Arc::new(Spawner::of_trees(config.trampoline.clone())?);
         let (founders, spares) = nodes.split_at(usize::from(config.nodes));
         // The founders report their ids once they respond.
@@ -180,27 +142,26 @@ impl Cluster {
                 .transpose()?,
             addresses: deployment.wiring.addresses,
             membership: Arc::new(Membership::new(founders, spares.iter().copied())),
-            disturbs_member_changes: options.disturbs_member_changes,
             nodes,
             config,
         });
         let launcher = Arc::new(Launcher::new(
             Arc::clone(&layout),
             deployment.hosts,
-            options.etcd_flags,
-            options.workload,
+            layout.config.etcd_flags.clone(),
+            layout.config.workload.clone(),
         ));
         let network = ClusterNetwork::new(
             layout,
             deployment.wiring.links,
             Arc::clone(&launcher.ports),
-            options.lacks_private_network,
+            launcher.layout.config.lacks_private_network,
         );
         let mut clients = ClientFactory {
             launcher: Arc::clone(&launcher),
             spawner: Arc::clone(&spawner),
             dialer: network.dialer.clone(),
-            built_in: options.built_in,
+            built_in: launcher.layout.config.built_in.clone(),
             declared: None,
             errors: ProtocolErrors::default(),
             leader: KnownLeader::default(),
@@ -425,21 +386,5 @@ impl Drop for Cluster {
         if let Err(error) = self.layout.remove_data() {
             self.harness().log(|| tracing::warn!("{error}"));
         }
-    }
-}
-
-// Names from earlier releases.
-
-impl Cluster {
-    /// Deprecated alias of [`Cluster::hosts`].
-    #[deprecated(note = "use `hosts`")]
-    pub fn places(&self) -> Vec<NodeId> {
-        self.hosts()
-    }
-
-    /// Deprecated alias of [`Cluster::membership`].
-    #[deprecated(note = "use `membership`")]
-    pub fn roster(&self) -> Arc<Membership> {
-        self.membership()
     }
 }

@@ -14,7 +14,7 @@ use tribunal_history::crash::{CrashCause, NodeExit};
 use tribunal_history::{MemberId, NodeId};
 use tribunal_world::recorder::NoRecorder;
 
-use super::{Cluster, ClusterTarget, StartOptions, startup};
+use super::{Cluster, ClusterTarget, startup};
 use crate::lifecycle::launcher::node_command;
 use crate::lifecycle::node::Lifecycle;
 use crate::lifecycle::supervisor::RecordedJoin;
@@ -25,7 +25,6 @@ use crate::support::log_tail::{log_size, read_tail};
 use crate::system::config::ClusterConfig;
 use crate::system::file::Route;
 use crate::system::layout::ASSERTIONS_PREFIX;
-use crate::system::network_mode::NetworkMode;
 use crate::system::{DiskMode, System};
 
 /// The cluster of a crash test. Nothing monitors or restarts its nodes.
@@ -35,7 +34,7 @@ pub struct RecordedCluster(Cluster);
 
 impl RecordedCluster {
     /// Claims the addresses of the nodes. This blocks, and must be called in a Tokio runtime.
-    pub fn open(mut config: ClusterConfig, network: NetworkMode, options: StartOptions) -> Result<Self, WorldError> {
+    pub fn open(mut config: ClusterConfig) -> Result<Self, WorldError> {
         let is_alone = config.nodes == 1;
         config.own_disks = true;
         config.bypass_links = is_alone;
@@ -43,7 +42,7 @@ impl RecordedCluster {
         if let System::Builtin(builtin) = &mut config.system {
             builtin.disk = DiskMode::Real;
         }
-        let (monitor, _) = Cluster::open(config, network, Arc::new(NoRecorder), options)?;
+        let (monitor, _) = Cluster::open(config, Arc::new(NoRecorder))?;
         let layout = Arc::clone(&monitor.supervisor.layout);
 
         // Clients with `route = "leader"` need to know the leader at all times, and a slow probe never runs on demand.

@@ -176,7 +176,7 @@ impl ChangeTask<'_> {
     }
 
     fn may_disturb(&self) -> bool {
-        self.supervisor.layout.disturbs_member_changes
+        self.supervisor.layout.config.disturbs_member_changes
     }
 
     async fn remove_member(&self) -> Result<String, FaultError> {

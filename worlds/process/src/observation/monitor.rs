@@ -15,7 +15,7 @@ use tribunal_history::{MemberId, NodeId};
 use super::leaders::{LeaderClaim, LeaderTracker};
 use super::named_leaders::ReportedLeaders;
 use super::probes::{Probe, ProbeError, ProbeRunner};
-use super::status::{self, EtcdStatus, NodeStatus, StatusError, Statuses};
+use super::status::{self, NodeStatus, StatusError, Statuses};
 use crate::lifecycle::commands::FatalError;
 use crate::lifecycle::log_summary::log_summary;
 use crate::lifecycle::node::{Lifecycle, Node, NodeProcess};
@@ -109,10 +109,6 @@ impl Monitor {
 
     /// Requests the status of a node, whatever its state.
     pub(crate) async fn status(&self, node: NodeId) -> Result<NodeStatus, StatusError> {
-        Ok(self.etcd_status(node).await?.member)
-    }
-
-    pub(super) async fn etcd_status(&self, node: NodeId) -> Result<EtcdStatus, StatusError> {
         let channel = self.channels.get(&node).ok_or(StatusError::UnknownNode(node))?;
         // etcd panics if this request arrives just after it has applied its own removal (its issue 21966).
         let is_etcd = matches!(self.supervisor.layout.config.system, crate::system::System::Etcd(_));
@@ -128,9 +124,9 @@ impl Monitor {
         let running: Vec<_> = self.supervisor.lock_and_reap().nodes().filter_map(running).collect();
         let responses = running.iter().map(|&(node, incarnation)| async move {
             let asked = Instant::now();
-            let response = self.etcd_status(node).await?;
+            let response = self.status(node).await?;
             self.record_status(node, incarnation, asked, &response.to_status());
-            Ok(response.member)
+            Ok(response)
         });
         let responses = join_all(responses).await;
         let mut table = self.supervisor.lock();

@@ -70,7 +70,7 @@ impl Monitor {
         let own = self.supervisor.layout.details.status.as_ref();
         let mut status = match own.or(file.leader.as_ref()) {
             probe if is_etcd && probe.is_none_or(Template::is_client) => {
-                return Ok(self.etcd_status(node).await?.to_status());
+                return Ok(self.status(node).await?.to_status());
             }
             _ if own.is_some() => self.probes.ask_for_status(file, node).await?,
             _ => Status::default(),

@@ -47,6 +47,8 @@ pub struct NodeStatus {
     pub revision: Revision,
     /// The version.
     pub version: String,
+    commit: u64,
+    applied: u64,
 }
 
 impl NodeStatus {
@@ -54,25 +56,16 @@ impl NodeStatus {
     pub fn leads(&self) -> bool {
         self.leader == Some(self.member)
     }
-}
 
-/// A response to `Status`, with the indexes for which the released [`NodeStatus`] has no fields.
-pub(super) struct EtcdStatus {
-    pub member: NodeStatus,
-    commit: u64,
-    applied: u64,
-}
-
-impl EtcdStatus {
     pub(super) fn to_status(&self) -> Status {
         let mut status = Status::default();
-        status.role = self.member.leader.map(|_| match self.member.leads() {
+        status.role = self.leader.map(|_| match self.leads() {
             true => NodeRole::Leader,
             false => NodeRole::Follower,
         });
         // Old releases, and other stores with this API, leave some of these out.
         [status.term, status.commit, status.applied] =
-            [self.member.term.0, self.commit, self.applied].map(|number| (number > 0).then_some(number));
+            [self.term.0, self.commit, self.applied].map(|number| (number > 0).then_some(number));
         status
     }
 }
@@ -110,7 +103,7 @@ pub(super) fn lazy_channel(dialer: &Dialer, node: NodeId, client: SocketAddr) ->
 }
 
 /// Requests the status of a node.
-pub(super) async fn fetch(channel: Channel, client: SocketAddr) -> Result<EtcdStatus, StatusError> {
+pub(super) async fn fetch(channel: Channel, client: SocketAddr) -> Result<NodeStatus, StatusError> {
     let status = tokio::time::timeout(STATUS_TIMEOUT, request_status(channel, client)).await;
     status.map_err(|_| StatusError::TimedOut)?
 }
@@ -126,7 +119,7 @@ pub(super) fn infer_missing_leaders(statuses: &mut Statuses) {
     }
 }
 
-async fn request_status(channel: Channel, client: SocketAddr) -> Result<EtcdStatus, StatusError> {
+async fn request_status(channel: Channel, client: SocketAddr) -> Result<NodeStatus, StatusError> {
     let response = match MaintenanceClient::new(channel.clone())
         .status(StatusRequest::default())
         .await
@@ -136,22 +129,19 @@ async fn request_status(channel: Channel, client: SocketAddr) -> Result<EtcdStat
         Err(error) => return Err(error.into()),
     };
     let header = response.header.ok_or(StatusError::NoHeader)?;
-    let member = NodeStatus {
+    Ok(NodeStatus {
         member: MemberId(header.member_id),
         leader: Some(response.leader).filter(|leader| *leader != 0).map(MemberId),
         term: Term(response.raft_term),
         revision: Revision(header.revision),
         version: response.version,
-    };
-    Ok(EtcdStatus {
-        member,
         commit: response.raft_index,
         applied: response.raft_applied_index,
     })
 }
 
 /// Takes the node's role from its metrics, and the rest from the header of a watch that it rejects.
-async fn request_anonymously(channel: Channel, client: SocketAddr) -> Result<EtcdStatus, StatusError> {
+async fn request_anonymously(channel: Channel, client: SocketAddr) -> Result<NodeStatus, StatusError> {
     let (header, metrics) = tokio::join!(fetch_watch_header(channel), fetch_metrics(client));
     let header = header?.ok_or(StatusError::NoHeader)?;
     let metrics = metrics?;
@@ -163,15 +153,12 @@ async fn request_anonymously(channel: Channel, client: SocketAddr) -> Result<Etc
         _ => None,
     };
     let version = after("etcd_server_version{server_version=\"").and_then(|rest| rest.split('"').next());
-    let member = NodeStatus {
+    Ok(NodeStatus {
         member,
         leader,
         term: Term(header.raft_term),
         revision: Revision(header.revision),
         version: version.unwrap_or_default().to_owned(),
-    };
-    Ok(EtcdStatus {
-        member,
         commit: 0,
         applied: 0,
     })

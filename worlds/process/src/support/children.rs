@@ -295,8 +295,3 @@ impl fmt::Display for ExitStatus {
         }
     }
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{ExitStatus as Ending, SpawnOptions as Surroundings};

@@ -1,8 +1,12 @@
 //! The configuration of a cluster.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use tribunal_clients::BuiltInClient;
+
+use super::network_mode::NetworkMode;
 use super::{Snapshots, System};
 
 /// The configuration of a cluster.
@@ -41,17 +45,37 @@ pub struct ClusterConfig {
     pub keep_data: bool,
     /// Time limit for the start, until all nodes respond and agree on a leader.
     pub start_timeout: Duration,
+    /// The network between the nodes.
+    pub network: NetworkMode,
+    /// True if this machine is known not to allow the private network, so that messages do not recommend it.
+    pub lacks_private_network: bool,
+    /// The built-in client that the system file names. On nodes that are already running, the caller must tear it down.
+    pub built_in: Option<Arc<BuiltInClient>>,
+    /// Flags that each node of etcd or of the bundled store gets after Tribunal's own.
+    pub etcd_flags: Vec<String>,
+    /// The name of the workload, for an embedded engine.
+    pub workload: Option<String>,
+    /// True if member changes may begin during faults, leave a removed node running, and crash a new one.
+    pub disturbs_member_changes: bool,
 }
 
 impl ClusterConfig {
     /// Returns the default configuration for a system: etcd's timers, links that can be cut, 30 seconds to start, or the
     /// time that the system's file allows.
     pub fn new(system: System, nodes: u16, run_dir: impl Into<PathBuf>) -> Self {
-        let start_timeout = match system.file() {
-            Some(file) => file.details().unwrap_or_default().timeouts.start,
-            None => Duration::from_secs(30),
-        };
+        // The start reports a mistake in the file.
+        let details = system.file().map(|file| file.details().unwrap_or_default());
+        let start_timeout = details
+            .as_ref()
+            .map_or(Duration::from_secs(30), |details| details.timeouts.start);
+        let api = details.and_then(|details| details.api);
         Self {
+            network: NetworkMode::of(&system).unwrap_or_default(),
+            lacks_private_network: false,
+            built_in: api.map(|settings| Arc::new(BuiltInClient::new(settings.api, settings.options, None))),
+            etcd_flags: Vec::new(),
+            workload: None,
+            disturbs_member_changes: false,
             system,
             nodes,
             spares: 0,

@@ -45,8 +45,6 @@ pub(crate) struct Layout {
     /// All nodes in order: the members and the spares.
     pub(crate) nodes: Vec<NodeId>,
     pub(crate) membership: Arc<Membership>,
-    /// True if the system claims that member changes survive faults.
-    pub(crate) disturbs_member_changes: bool,
 }
 
 impl Layout {

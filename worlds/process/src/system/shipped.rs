@@ -39,7 +39,7 @@ macro_rules! client {
 
 const KAFKA: Shipped = Shipped {
     name: "kafka",
-    about: "Apache Kafka in KRaft mode; options: acks=all|1, flush=never|always, version; needs Java 17, Maven and \
+    about: "Apache Kafka in KRaft mode; options: acks=all|1, flush=never|always, version; needs Java 25, Maven and \
             confluent-kafka",
     text: include_str!("../../systems/kafka/kafka.toml"),
     files: &[

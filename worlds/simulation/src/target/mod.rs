@@ -456,9 +456,3 @@ fn format_nodes(nodes: &[NodeId]) -> String {
     let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     names.join(" ")
 }
-
-// Names from earlier releases.
-
-/// Deprecated alias of [`SimAdmin`].
-#[deprecated(note = "use `SimAdmin`")]
-pub type SimHands = SimAdmin;

@@ -23,7 +23,6 @@ use self::parse::{Log, Logs, Record};
 use super::{Guarantee, History, Violations};
 use crate::spec::ParseOperation;
 use crate::spec::fields::abbreviate_value;
-use crate::verdict::with_unchecked_note;
 
 /// The guarantee of the `kafka` workload.
 pub(crate) type Kafka = OffsetLog<false>;
@@ -102,7 +101,7 @@ fn check_logs<'a>(
         check.check_send_order(&lost, found);
         check.check_consumer_group(open_consume, found, &mut totals);
     }
-    totals.outcome_without_violations(history, is_durable)
+    totals.outcome_without_violations(history, is_durable, found)
 }
 
 /// Numbers of messages over all keys.
@@ -119,7 +118,12 @@ struct MessageTotals {
 
 impl MessageTotals {
     /// Returns the outcome of a history without violations.
-    fn outcome_without_violations(&self, history: &History<'_>, is_durable: bool) -> (Outcome, String) {
+    fn outcome_without_violations(
+        &self,
+        history: &History<'_>,
+        is_durable: bool,
+        found: &mut Violations<'_>,
+    ) -> (Outcome, String) {
         if self.acknowledged == 0 {
             return (Outcome::Vacuous, "no message was acknowledged".to_owned());
         }
@@ -137,13 +141,10 @@ impl MessageTotals {
                     (Outcome::Vacuous, "no poll returned an acknowledged message".to_owned())
                 }
                 // A history without final polls does not claim to have read everything.
-                _ => (
-                    Outcome::Pass,
-                    with_unchecked_note(
-                        "no poll missed a message",
-                        &format!("{unconfirmed}, which no poll reached"),
-                    ),
-                ),
+                _ => {
+                    found.unchecked = Some(format!("{unconfirmed}, which no poll reached"));
+                    (Outcome::Pass, "no poll missed a message".to_owned())
+                }
             };
         }
 

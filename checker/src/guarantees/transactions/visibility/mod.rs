@@ -29,7 +29,7 @@ use super::accesses::{Accesses, INITIAL};
 use super::cycles::{Cycle, CycleEdge, merge_session_edges};
 use super::graph::{Graph, GraphBuilder, GraphView, NO_KEY, kind, strongly_connected_components, topological_order_by};
 use super::nodes::CommittedTransactions;
-use crate::consistency::ConsistencyModel;
+use crate::consistency::Consistency;
 use crate::engines::linearizability::FastHashMap;
 
 /// The kind of an edge from a visible writer to the writer of the version that was read instead.
@@ -59,7 +59,7 @@ pub(super) struct VisibilityViolation {
 
 /// The relations that make transactions visible to each other.
 pub(super) struct VisibilityRelation<'a> {
-    model: ConsistencyModel,
+    model: Consistency,
     operations: &'a [Operation],
     nodes: &'a CommittedTransactions,
     accesses: &'a Accesses,
@@ -73,7 +73,7 @@ pub(super) struct VisibilityRelation<'a> {
 
 impl<'a> VisibilityRelation<'a> {
     pub(super) fn new(
-        model: ConsistencyModel,
+        model: Consistency,
         operations: &'a [Operation],
         nodes: &'a CommittedTransactions,
         accesses: &'a Accesses,
@@ -81,7 +81,7 @@ impl<'a> VisibilityRelation<'a> {
         memory_bytes: u64,
     ) -> Self {
         let mut session_before = vec![None; nodes.operations.len()];
-        if model != ConsistencyModel::ReadAtomic {
+        if model != Consistency::ReadAtomic {
             for (before, node) in nodes.session_pairs(operations, |_| true) {
                 session_before[node as usize] = Some(before);
             }
@@ -168,7 +168,7 @@ impl<'a> VisibilityRelation<'a> {
             }
             ControlFlow::Continue(())
         };
-        if self.model == ConsistencyModel::Causal {
+        if self.model == Consistency::Causal {
             causal::visit_visible_writes(self, ranks, &mut add)?;
         } else {
             self.visit_source_writes(&mut add)?;
@@ -213,7 +213,7 @@ impl<'a> VisibilityRelation<'a> {
 
     /// Visits, for each read, the last write of its key in the reader's session. Earlier ones precede that one anyway.
     fn visit_session_writes(&self, visit: &mut Visitor<'_>) -> ControlFlow<VisibleWrite> {
-        if self.model == ConsistencyModel::ReadAtomic {
+        if self.model == Consistency::ReadAtomic {
             return ControlFlow::Continue(());
         }
         let mut last_writers = vec![None; self.accesses.key_count()];
@@ -252,7 +252,7 @@ impl<'a> VisibilityRelation<'a> {
 
     /// Returns whether the later transactions of its client must see a transaction.
     fn is_in_session(&self, node: u32) -> bool {
-        self.model != ConsistencyModel::ReadAtomic && self.operation(node).ending == Ending::Ok
+        self.model != Consistency::ReadAtomic && self.operation(node).ending == Ending::Ok
     }
 
     fn missed_write_violation(&self, missed: VisibleWrite) -> VisibilityViolation {

@@ -120,7 +120,7 @@ impl FileKeys {
             text,
             keys,
             has_etcd_api: matches!(file.client, ClientKind::Etcd(_)),
-            workloads: file.functions_by_name().into_iter().map(|(name, _)| name).collect(),
+            workloads: file.functions().keys().map(|workload| workload.name()).collect(),
         })
     }
 

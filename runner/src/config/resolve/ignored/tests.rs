@@ -264,8 +264,10 @@ fn every_key_has_ignore_rule_or_always_applies() {
 
     let mut campaign = keys_in(&crate::commands::schema::campaign(), "");
     for arg in RunConfig::augment_args(Command::new("run")).get_arguments() {
-        let names = arg.get_all_aliases().into_iter().flatten().chain(arg.get_long());
-        for name in names.filter(|name| !crate::commands::campaigns::RESERVED.contains(name)) {
+        if let Some(name) = arg
+            .get_long()
+            .filter(|name| !crate::commands::campaigns::RESERVED.contains(name))
+        {
             campaign.remove(&format!("runs.{name}"));
         }
     }

@@ -201,8 +201,3 @@ impl Client for MessageClient {
         tribunal_workload::classify::of_message(response?)
     }
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::ProtocolErrors as Troubles;

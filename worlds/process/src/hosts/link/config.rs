@@ -85,16 +85,6 @@ fn random_fraction(rng: &mut ChaCha8Rng) -> f64 {
     f64::from(rng.next_u32()) / (f64::from(u32::MAX) + 1.0)
 }
 
-// Names from earlier releases.
-
-impl LinkConfig {
-    #[cfg(not(without_aliases))]
-    #[doc(hidden)]
-    pub fn is_usual(&self) -> bool {
-        self.is_healthy()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use rand_chacha::rand_core::SeedableRng as _;

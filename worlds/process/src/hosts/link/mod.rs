@@ -186,16 +186,3 @@ impl Drop for Links {
         }
     }
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{BlockedTraffic as Blocked, LinkConfig as Terms};
-
-impl Links {
-    #[cfg(not(without_aliases))]
-    #[doc(hidden)]
-    pub fn set_terms(&self, configs: BTreeMap<Pair, LinkConfig>) {
-        self.set_configs(configs);
-    }
-}

@@ -144,16 +144,6 @@ impl LinkTable {
     }
 }
 
-// Names from earlier releases.
-
-impl BlockedTraffic {
-    #[cfg(not(without_aliases))]
-    #[doc(hidden)]
-    pub fn is_nothing(self) -> bool {
-        self.is_empty()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -168,8 +168,3 @@ pub(crate) fn map_concurrently<T: Sync, R: Send>(
         results.collect::<Vec<_>>().into_iter().collect()
     })
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::SshFleet as Survey;

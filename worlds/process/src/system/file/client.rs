@@ -9,16 +9,16 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_clients::{APIS, Api, Isolation, Options, Secret, Url, UrlError};
 use tribunal_history::NodeId;
-use tribunal_workload::{Function, MORE_WORKLOADS, Workload};
+use tribunal_workload::{Function, Workload};
 
 use super::command::{Words, parse_command};
 use super::error::{SpannedError, unknown_name_message};
-use super::{ClientKind, Details, Functions, FunctionsByName, Nodes, Spanned};
+use super::{ClientKind, Details, Functions, Nodes, Spanned};
 use crate::system::declared::{
     ClientDeclaration, Headers, MemberRequests, Protocol, RequestTable, RequestTables, RuleValue, StatusRequest,
     StatusTable, TlsTable,
 };
-use crate::system::template::{Template, Values};
+use crate::system::template::Values;
 
 /// The client through which workloads reach the system.
 #[derive(Deserialize, JsonSchema)]
@@ -144,30 +144,22 @@ impl ClientTable {
         details.has_stale_followers = self.stale_followers.as_ref().is_some_and(|key| *key.get_ref());
         details.value_bytes = self.value_bytes()?;
         details.read_share = self.read_share()?;
-        details.more_functions = self.take_extra_workload_functions()?;
 
         let default_workload = self.workload.clone();
         let kind;
         if let Some(declared) = &details.declared {
             let functions_of =
                 |name| Some(declared.function_names(Some(name))).filter(|functions| !functions.is_empty());
-            let more = MORE_WORKLOADS
-                .iter()
-                .filter_map(|&(name, _)| Some((name, functions_of(name)?)));
-            details.more_functions = more.collect();
-
             let functions = Workload::ALL
                 .into_iter()
                 .filter_map(|workload| Some((workload, functions_of(workload.name())?)));
-            kind = ClientKind::Command(api_command(declared.protocol.name()), functions.collect());
+            kind = ClientKind::BuiltIn(functions.collect());
         } else {
             (kind, details.api) = self.check_kind(span, nodes)?;
         }
 
         if let Some(name) = default_workload.filter(|_| details.api.is_none()) {
-            let (ClientKind::Etcd(functions) | ClientKind::Command(_, functions)) = &kind;
-            let more = details.more_functions.iter().map(|(name, _)| *name);
-            let known = Vec::from_iter(functions.keys().map(|workload| workload.name()).chain(more));
+            let known = Vec::from_iter(kind.functions().keys().map(|workload| workload.name()));
             if !known.contains(&name.get_ref().as_str()) {
                 return Err((name.span(), unknown_name_message("workload", name.get_ref(), known)));
             }
@@ -234,18 +226,6 @@ impl ClientTable {
         }
     }
 
-    /// Removes and checks the functions of the workloads that are not variants of the released [`Workload`].
-    fn take_extra_workload_functions(&mut self) -> Result<FunctionsByName, SpannedError> {
-        let mut taken = Vec::new();
-        for &(workload, known) in MORE_WORKLOADS {
-            let known = if self.api.is_none() { known } else { &[] };
-            for (name, named) in self.functions.extract_if(.., |name, _| name.get_ref() == workload) {
-                taken.push((workload, validate_functions(known, &name, named)?));
-            }
-        }
-        Ok(taken)
-    }
-
     /// Checks a client that the file does not declare.
     fn check_kind(self, span: Range<usize>, nodes: &Nodes) -> Result<(ClientKind, Option<ApiSettings>), SpannedError> {
         let api = self.api.as_ref().and_then(|name| Api::named(name.get_ref()));
@@ -266,10 +246,7 @@ impl ClientTable {
                 functions.iter().map(ToString::to_string).collect(),
             ))
         });
-        Ok((
-            ClientKind::Command(api_command(api.name), functions.collect()),
-            Some(settings),
-        ))
+        Ok((ClientKind::BuiltIn(functions.collect()), Some(settings)))
     }
 
     fn check_api(&self, api: &'static Api, nodes: &Nodes) -> Result<ApiSettings, SpannedError> {
@@ -354,11 +331,6 @@ impl ClientTable {
             )),
         }
     }
-}
-
-/// Returns the stand-in command of an `api` that uses messages, since [`ClientKind`] has no variant for those.
-fn api_command(name: &str) -> Template {
-    Template::new(vec![format!("@{name}")]).expect("the name of an API has no placeholder")
 }
 
 /// An error in the `url` of `[client]`.

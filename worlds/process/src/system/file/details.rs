@@ -36,7 +36,6 @@ pub struct Details {
     pub(crate) quorum: Option<super::quorum::DeclaredQuorum>,
     pub(crate) value_bytes: Option<u32>,
     pub(crate) is_embedded: bool,
-    pub(crate) more_guarantees: Vec<(String, String)>,
     /// The share of the operations that read, if the file sets one.
     pub read_share: Option<f64>,
     /// The built-in client, unless it is that of etcd.
@@ -45,8 +44,6 @@ pub struct Details {
     pub(crate) declared: Option<std::sync::Arc<crate::system::declared::ClientDeclaration>>,
     /// The value of `client.workload`.
     pub(super) default_workload: Option<String>,
-    /// The functions that the client supports for the workloads that [`SystemFile::functions`] has no key for.
-    pub(super) more_functions: super::FunctionsByName,
     /// The time limits.
     pub timeouts: Timeouts,
     /// The command that prints the status of a node.
@@ -62,11 +59,6 @@ pub struct Details {
 }
 
 impl Details {
-    /// Returns the guarantees of the workloads that [`SystemFile::guarantees`] cannot name.
-    pub fn more_guarantees(&self) -> &[(String, String)] {
-        &self.more_guarantees
-    }
-
     /// Returns true if the nodes run on SSH hosts or in containers, and not directly on this machine.
     pub(crate) fn has_other_hosts(&self) -> bool {
         self.ssh.is_some() || self.compose.is_some()

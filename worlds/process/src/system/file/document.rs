@@ -247,16 +247,7 @@ impl Document {
 
         let mut guarantees = BTreeMap::new();
         for (workload, model) in self.guarantees {
-            if tribunal_workload::MORE_WORKLOADS
-                .iter()
-                .any(|(name, _)| name == workload.get_ref())
-            {
-                of_client
-                    .more_guarantees
-                    .push((workload.into_inner(), model.into_inner()));
-            } else {
-                guarantees.insert(parse_workload(&workload)?, model.into_inner());
-            }
+            guarantees.insert(parse_workload(&workload)?, model.into_inner());
         }
 
         let (faults, named_faults) = faults::validate_fault_tables(self.fault)?;

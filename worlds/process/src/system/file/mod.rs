@@ -106,16 +106,21 @@ pub struct NodeCommand {
 pub enum ClientKind {
     /// A client of etcd's API.
     Etcd(Functions),
-    /// A process that uses Maelstrom's messages, a client that the file declares, or the built-in client in
-    /// [`Details::api`].
+    /// A process that uses Maelstrom's messages.
     Command(Template, Functions),
+    /// A client that the file declares, or the one in [`Details::api`]. It handles the same messages inside Tribunal.
+    BuiltIn(Functions),
+}
+
+impl ClientKind {
+    fn functions(&self) -> &Functions {
+        let (Self::Etcd(functions) | Self::Command(_, functions) | Self::BuiltIn(functions)) = self;
+        functions
+    }
 }
 
 /// The functions that a client supports, for each workload.
 pub type Functions = BTreeMap<Workload, BTreeSet<String>>;
-
-/// The names of workloads, each with the functions that a client supports.
-type FunctionsByName = Vec<(&'static str, BTreeSet<String>)>;
 
 /// The commands of a fault, each run once for each affected node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -223,21 +228,7 @@ impl SystemFile {
 
     /// Returns the functions that the client supports, for each workload.
     pub fn functions(&self) -> &Functions {
-        match &self.client {
-            ClientKind::Etcd(functions) | ClientKind::Command(_, functions) => functions,
-        }
-    }
-
-    /// Like [`SystemFile::functions`], but by name, and so for all built-in workloads. The default workload is first.
-    #[doc(hidden)]
-    pub fn functions_by_name(&self) -> FunctionsByName {
-        let details = self.details().unwrap_or_default();
-        let others = self.functions().iter();
-        let others = others.map(|(workload, functions)| (workload.name(), functions.clone()));
-
-        let mut all: FunctionsByName = others.chain(details.more_functions).collect();
-        all.sort_by_key(|(name, _)| Some(*name) != details.default_workload.as_deref());
-        all
+        self.client.functions()
     }
 
     /// Checks that the file's client can run a built-in workload.
@@ -245,7 +236,7 @@ impl SystemFile {
     /// # Errors
     /// Returns an error if the file has no client, or lists no functions for it.
     pub fn require_functions(&self) -> Result<(), SystemFileError> {
-        if !self.functions_by_name().is_empty() {
+        if !self.functions().is_empty() {
             return Ok(());
         }
         Err(SystemFileError {
@@ -258,10 +249,13 @@ impl SystemFile {
         })
     }
 
-    /// Returns the default workload: registers, if the client supports them.
-    pub fn default_workload(&self) -> Workload {
-        let first = self.functions().keys().next().copied();
-        first.unwrap_or(Workload::Register)
+    /// Returns the workload that the file chooses, or else the first that its client supports.
+    pub fn default_workload(&self) -> Option<Workload> {
+        let chosen = self
+            .details()
+            .ok()
+            .and_then(|details| details.default_workload?.parse().ok());
+        chosen.or(self.functions().keys().next().copied())
     }
 
     /// Returns the settings for which this type has no field. It reads the file again, so keep the result. A value that

@@ -33,7 +33,7 @@ pub(super) fn check_references(text: &str, file: &SystemFile, details: &Details)
         let is_supported = match (&file.client, &declared) {
             (_, Some(declared)) => declared.contains(name),
             (ClientKind::Etcd(_), None) => name == "leader" || name == "status",
-            (ClientKind::Command(..), None) => true,
+            (_, None) => true,
         };
         if command.is_client() && !is_supported {
             let start = text.find("@client").unwrap_or(0);

@@ -23,7 +23,7 @@ fn parses_minimal_system_file() {
         (file.name.as_str(), file.folder.as_path()),
         ("toy", Path::new("/w/toy"))
     );
-    assert_eq!(file.default_workload(), Workload::Register);
+    assert_eq!(file.default_workload(), Some(Workload::Register));
     let Nodes::Started(node) = &file.nodes else {
         panic!("nodes that are started")
     };

@@ -166,6 +166,7 @@ impl Versions {
         let log = folder.join("log");
         let unwritable = |path: &Path| BuildError::Unwritable(path.to_owned());
         let files = [
+            // The version selects the defaults of Go's runtime. It is old, so that `go get` raises it to the release's own.
             ("go.mod", "module build\n\ngo 1.21\n".to_owned()),
             (
                 "tools.go",

@@ -1,11 +1,11 @@
-//! Provokes the bugs of the pinned version of openraft that `consensus/workarounds/` prevents.
+//! Orders of messages and syncs that releases of openraft have mishandled.
 
 mod scripted;
 
 use std::time::Duration;
 
 use openraft::Vote;
-use openraft::raft::VoteRequest;
+use openraft::type_config::alias::VoteOf;
 use openraft_rt_tokio::TokioRuntime;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_store::consensus::{HandlerError, wire};
@@ -98,9 +98,8 @@ fn apply_does_not_overtake_snapshot() {
     });
 }
 
-/// A snapshot waits for a sync. An append that overtook it would make it end inside the log.
 #[test]
-fn append_waits_for_snapshot_that_waits_for_sync() {
+fn append_behind_snapshot_that_waits_for_sync_is_applied() {
     in_virtual_time(async {
         let snapshot = SnapshotFile::up_to(5).await;
         let follower = Follower::start().await;
@@ -113,7 +112,10 @@ fn append_waits_for_snapshot_that_waits_for_sync() {
         settle().await;
         let append = follower.append(&entries(5..=10, 2));
         settle().await;
-        assert_eq!(follower.node.status().last.0, 4, "the append overtook the snapshot");
+        assert!(
+            !install.is_finished() && !append.is_finished(),
+            "unsynced entries were acknowledged"
+        );
 
         drop(stall);
         for call in [unsynced, install, append] {
@@ -154,11 +156,9 @@ fn one_rejection_does_not_cancel_pre_vote() {
         let follower = Follower::start().await;
 
         // The member votes for the next leader, and never learns that it has won.
-        let request = VoteRequest::<Raft> {
-            vote: Vote::new(TERM + 1, LEADER),
-            last_log_id: Some(log_id(TERM, 2)),
-            leadership_transfer: true,
-        };
+        let is_transfer = true;
+        let vote: VoteOf<Raft> = Vote::new(TERM + 1, LEADER);
+        let request = (vote, Some(log_id(TERM, 2)), is_transfer);
         succeed(follower.call(wire::VOTE, &request)).await;
 
         follower.node.stand().await;

@@ -171,7 +171,7 @@ fn leader_vote(term: u64) -> VoteOf<Raft> {
 }
 
 fn encode(message: &impl Serialize) -> Bytes {
-    postcard::to_allocvec(message).expect("serializes").into()
+    postcard::to_vec(message).expect("serializes").into()
 }
 
 fn settings() -> NodeSettings {

@@ -1,4 +1,9 @@
-//! Messages between members, encoded with postcard: openraft's and the store's own.
+//! Messages between members, encoded with postcard.
+//!
+//! Members of different versions work together during a rolling upgrade, so the bytes of a message never change. It can
+//! only gain a trailer, which an earlier version ignores.
+
+pub(super) mod raft;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -7,7 +12,7 @@ use tribunal_env::Method;
 use tribunal_history::MemberId;
 
 use super::divergence::digests::StateDigest;
-use super::types::{Proposal, Vote};
+use super::types::Proposal;
 use crate::service::{ChangedMembers, MemberChange, REQUEST_BYTES_CEILING};
 
 /// A leader's entries, or a heartbeat if there are none. The position of the preceding entry follows, and then
@@ -143,7 +148,7 @@ pub(super) struct SnapshotChunk {
 #[derive(Serialize, Deserialize)]
 pub(super) struct InstallRequest {
     /// The leader's vote.
-    pub vote: Vote,
+    pub vote: raft::Vote,
     /// The id of the content.
     pub content: u128,
     /// Length of the whole file in bytes.
@@ -152,9 +157,9 @@ pub(super) struct InstallRequest {
 
 /// The response to [`InstallRequest`].
 #[derive(Serialize, Deserialize)]
-pub(super) enum InstallResponse<A> {
-    /// The response of consensus.
-    Answered(A),
+pub(super) enum InstallResponse {
+    /// Consensus has handled the snapshot, and has this vote.
+    Answered(raft::Vote),
     /// Pieces are missing, or the file is damaged: it has to be sent again.
     Missing,
 }
@@ -288,18 +293,20 @@ pub fn read_neighbours(bytes: &[u8]) -> Vec<(MemberId, Vec<String>)> {
 
 /// Encodes a message into a buffer of the right size: a growing buffer would copy long values again and again.
 pub(super) fn encode(message: &impl Serialize) -> Bytes {
-    postcard::experimental::serialized_size(message)
-        .and_then(|size| postcard::to_extend(message, Vec::with_capacity(size)))
+    postcard::serialized_size(message)
+        .and_then(|size| postcard::serialize_with_flavor(message, Vec::with_capacity(size)))
         .unwrap_or_else(|error| panic!("a message serializes: {error}"))
         .into()
 }
+
+type DecodeError = postcard::DeserializerError<postcard::UnexpectedEnd, !>;
 
 /// A message from another member that cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 #[error("a malformed message for {method}: {error}")]
 pub(super) struct MalformedMessage {
     method: String,
-    error: postcard::Error,
+    error: DecodeError,
 }
 
 /// Decodes a message and the value that follows it, which is the default if an earlier version sent none.
@@ -328,7 +335,7 @@ pub(super) fn decode_with_trailers<
 }
 
 /// Takes the next value from `rest`, or returns the default if an earlier version wrote none.
-pub(super) fn take_trailer<T: DeserializeOwned + Default>(rest: &mut &[u8]) -> Result<T, postcard::Error> {
+pub(super) fn take_trailer<T: DeserializeOwned + Default>(rest: &mut &[u8]) -> Result<T, DecodeError> {
     if rest.is_empty() {
         return Ok(T::default());
     }
@@ -344,8 +351,3 @@ pub(super) fn decode<T: DeserializeOwned>(method: &str, bytes: &[u8]) -> Result<
         error,
     })
 }
-
-// Names from earlier releases.
-#[cfg(not(without_aliases))]
-#[doc(hidden)]
-pub use self::{JoinResponse as Welcome, decode_join_response as read_welcome};
