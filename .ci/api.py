@@ -28,10 +28,10 @@ def output(*command: str) -> str:
 def build_docs(arguments: list[str]) -> list[Path]:
     """Returns the directory with the pages of each library in the workspace."""
     environment = os.environ | {
-        "RUSTDOCFLAGS": "-D warnings",
-        # The step `lints` of .ci/run sets these two. With them, Cargo reuses the crates that it has checked.
+        "CARGO_BUILD_WARNINGS": "deny",
+        # The step `lints` of .ci/run uses this wrapper. With it, Cargo reuses the crates that it has checked.
         "RUSTC_WORKSPACE_WRAPPER": output("rustc", "--print", "sysroot") + "/bin/clippy-driver",
-        "CLIPPY_ARGS": "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__--cfg=without_aliases__CLIPPY_HACKERY__",
+        "CLIPPY_ARGS": "",
     }
     command = ["cargo", "doc", "--workspace", "--lib", "--no-deps", "--quiet", *arguments]
     if subprocess.run(command, cwd=ROOT, env=environment, check=False).returncode != 0:

@@ -194,7 +194,7 @@ fn list_output_starts_each_line_with_name() {
             ],
         ),
         (
-            "models",
+            "consistency",
             &[
                 "linearizable",
                 "sequential",

@@ -5,6 +5,7 @@
 //! with one that starts from nothing, and after each loss with what the store recovers.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
+use std::assert_matches;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -165,23 +166,22 @@ fn same_as_recovered(log: &DurableLog, image: &LogImage, case: &str) {
         assert_eq!(log.position(index), Some(entry.position), "{case}");
         // The purge of entries that a snapshot covers may not have reached the disk.
         if log.snapshot().is_some_and(|snapshot| snapshot.index >= index) {
-            assert!(
-                matches!(log.holds(index, chain), Some(Location::Snapshot(_))),
+            assert_matches!(
+                log.holds(index, chain),
+                Some(Location::Snapshot(_)),
                 "{case}: entry {index}"
             );
             continue;
         }
-        assert!(
-            matches!(log.holds(index, chain), Some(Location::Log(_))),
-            "{case}: entry {index}"
-        );
+        assert_matches!(log.holds(index, chain), Some(Location::Log(_)), "{case}: entry {index}");
         assert_eq!(log.holds(index, Chain(chain.0 ^ 1)), None, "{case}: entry {index}");
     }
     let next = LogIndex(image.last.map_or(0, |last| last.index.0 + 1));
     assert_eq!(log.holds(next, Chain(0)), None, "{case}");
     if let Some(purged) = image.purged {
-        assert!(
-            matches!(log.holds(purged.index, purged.chain), Some(Location::Snapshot(_))),
+        assert_matches!(
+            log.holds(purged.index, purged.chain),
+            Some(Location::Snapshot(_)),
             "{case}"
         );
     }

@@ -315,7 +315,7 @@ fn printed(arguments: &[&str], content: &str) -> (i32, String) {
     let (code, output) = check(folder.path(), arguments, content);
     (
         code,
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+        String::from_utf8_lossy_owned([output.stdout, output.stderr].concat()),
     )
 }
 

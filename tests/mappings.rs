@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 /// Runs `tribunal check` in a directory with these files. Returns its exit code and all of its output.
-pub fn check(files: &[(&str, &str)], arguments: &str) -> (i32, String) {
+pub(crate) fn check(files: &[(&str, &str)], arguments: &str) -> (i32, String) {
     let directory = tempfile::tempdir().expect("a directory");
     for (name, content) in files {
         fs::write(directory.path().join(name), content).expect("written");
@@ -16,12 +16,12 @@ pub fn check(files: &[(&str, &str)], arguments: &str) -> (i32, String) {
         .args(["check", "--no-sensitivity"])
         .args(arguments.split(' '));
     let output = command.output().expect("the binary runs");
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
     (output.status.code().expect("it exits"), text)
 }
 
 #[track_caller]
-pub fn assert_result(files: &[(&str, &str)], arguments: &str, code: i32, phrase: &str) {
+pub(crate) fn assert_result(files: &[(&str, &str)], arguments: &str, code: i32, phrase: &str) {
     let (actual, text) = check(files, arguments);
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(actual == code && text.contains(phrase), "exit code {actual}: {text}");

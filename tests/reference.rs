@@ -44,7 +44,7 @@ fn validate(schema: &Path, files: &[PathBuf]) -> Option<(bool, String)> {
         .args(files)
         .output();
     let output = output.inspect_err(|_| skip("check-jsonschema is not installed")).ok()?;
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
     Some((output.status.success(), text))
 }
 

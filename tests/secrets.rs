@@ -23,7 +23,7 @@ fn error_of(directory: &Path, words: &str, url: &str) -> String {
         .output()
         .unwrap();
 
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
     assert!(!output.status.success() && !text.contains("hunter"), "{words}: {text}");
     text
 }

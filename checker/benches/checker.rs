@@ -9,7 +9,6 @@
 #[path = "../tests/support/worlds.rs"]
 mod worlds;
 
-use std::convert::Infallible;
 use std::hint::black_box;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -73,7 +72,7 @@ fn main() {
                 let mut events = Vec::new();
                 let made = stream(&shape, 100, |event| {
                     events.push(event.clone());
-                    Ok::<_, Infallible>(())
+                    Ok::<_, !>(())
                 });
                 made.unwrap_or_else(|never| match never {});
                 bench_full_check(&name, operations, "register", &events);

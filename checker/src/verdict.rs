@@ -106,9 +106,13 @@ impl HistoryVerdict {
     /// Records a part of the history that could not be checked.
     #[doc(hidden)]
     pub fn add_gap(&mut self, gap: &str) {
-        let add_to = |text: &str| format!("{text}; not checked: {gap}");
-        self.detail = add_to(&self.detail);
-        self.unchecked = Some(self.unchecked.as_deref().map_or_else(|| gap.to_owned(), add_to));
+        let note = format!("; not checked: {gap}");
+        self.detail += &note;
+        self.unchecked = Some(
+            self.unchecked
+                .take()
+                .map_or_else(|| gap.to_owned(), |earlier| earlier + &note),
+        );
     }
 
     /// Makes this the verdict on `model`, for which another one has stood in.
@@ -202,6 +206,7 @@ impl HistoryVerdict {
 
 /// Reasons why a history cannot be checked.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum CheckError {
     /// No specification has this name.
     #[error("{}", tribunal_history::names::UnknownName::new("specification", .name, .known.split(", ")).listed_as("specifications"))]

@@ -86,14 +86,7 @@ fn leader_event(seq: u64, time_ns: u64, node: u16, term: u64) -> Event {
 /// Numbers the events in their order.
 fn renumber(events: &mut [Event]) {
     for (index, event) in events.iter_mut().enumerate() {
-        let seq = Seq(index as u64);
-        match event {
-            Event::Invoke(e) => e.seq = seq,
-            Event::Ok(e) | Event::Fail(e) | Event::Info(e) => e.seq = seq,
-            Event::Nemesis(e) => e.seq = seq,
-            Event::Leader(e) => e.seq = seq,
-            Event::Node(_) | Event::Phase(_) => unreachable!("not used here"),
-        }
+        *event.seq_mut() = Seq(index as u64);
     }
 }
 

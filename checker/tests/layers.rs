@@ -82,10 +82,10 @@ fn top_level_modules_have_no_import_cycle() {
     let cycle = modules_in_cycles(imports.clone());
     assert!(
         cycle.is_empty(),
-        "{cycle:?} import each other; checks import `verdict`, not `check`"
+        "{cycle:?} import each other; checks import `verdict`, not `registry`"
     );
 
-    let wrong = imported_modules("use crate::{budget, check::Options};");
+    let wrong = imported_modules("use crate::{budget, registry::check};");
     imports.get_mut("watches").unwrap().extend(wrong);
-    assert_eq!(modules_in_cycles(imports), ["check", "registry", "watches"]);
+    assert_eq!(modules_in_cycles(imports), ["registry", "watches"]);
 }

@@ -1,5 +1,7 @@
 //! The engine for queues is compared with trying every order, and decides long histories of busy queues at once.
 
+use std::assert_matches;
+
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tribunal_checker::linearizability::{Answer, Entry, Partition, brute, queues, verify};
@@ -98,10 +100,10 @@ fn queue_engine_matches_brute_force() {
 fn long_concurrent_queue_history_needs_no_search() {
     let mut rng = ChaCha8Rng::seed_from_u64(7);
     let mut entries = generate_entries(&mut rng, [100_000, 20], [0, 1]);
-    assert!(matches!(
+    assert_matches!(
         queues::decide(&Partition::new(None, &entries).entries),
         Some(Answer::Linearizable(_))
-    ));
+    );
     // Swap two of the last values that came out.
     let outs: Vec<usize> = (0..entries.len())
         .filter(|index| matches!(entries[*index].ret, Some(Ret::Out(Some(_)))))

@@ -1,5 +1,7 @@
 //! etcd's serializable reads: the states that they may show, in hand-written histories.
 
+use std::assert_matches;
+
 use crate::support::History;
 use tribunal_checker::{CheckError, Consistency, HistoryVerdict, Options, check};
 use tribunal_history::{AnomalyClass, Event, Outcome, Revision, Value};
@@ -188,10 +190,7 @@ fn serializable_reads_require_etcd_specification() {
         ..Options::default()
     };
     let refused = check("register", &[], &options);
-    assert!(
-        matches!(refused, Err(CheckError::NoSuchConsistency { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(CheckError::NoSuchConsistency { .. }));
     let sequential = Options {
         consistency: Some(Consistency::Sequential),
         ..Options::default()

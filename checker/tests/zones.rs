@@ -1,5 +1,7 @@
 //! The engine for zones is compared with trying every order, and with the depth-first search on long histories.
 
+use std::assert_matches;
+
 use crate::support::{LongHistoryShape, Planted};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -146,7 +148,7 @@ fn zone_engine_declines_repeated_values() {
     };
     let twice = [entry(0, Op::write("k", 1), 0), entry(1, Op::write("k", 1), 2)];
     assert_eq!(zones::decide(&twice.each_ref()), None);
-    assert!(matches!(zones::decide(&twice.each_ref()[..1]), Some(Answer::Linearizable(order)) if order[..] == [0]));
+    assert_matches!(zones::decide(&twice.each_ref()[..1]), Some(Answer::Linearizable(order)) if order[..] == [0]);
     // The initial value also counts as a repeated one.
     assert_eq!(zones::decide(&[&entry(0, Op::write("k", Value::Null), 0)]), None);
 }

@@ -27,7 +27,7 @@ use tokio::net::TcpStream;
 use tribunal_maelstrom::Body;
 
 pub use self::redact::{has_secret, is_redacted_option, redact_argument, redact_message, without_secrets};
-pub use self::run::{BuiltInClient, StatementSink};
+pub use self::run::BuiltInClient;
 pub use self::url::{Secret, Url, UrlError};
 
 /// The clients in this build.

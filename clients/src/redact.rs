@@ -128,13 +128,12 @@ fn is_secret_option(name: &str, value: &str) -> bool {
 }
 
 /// Returns true if redaction has left this value of a system's option unusable.
-#[doc(hidden)]
 pub fn is_redacted_option(name: &str, value: &str) -> bool {
     value == "..." && is_secret_option(name, value) || value.ends_with("://...")
 }
 
 fn is_flag(text: &str) -> bool {
-    let name = text.strip_prefix('-').and_then(|text| text.strip_suffix('='));
+    let name = text.strip_circumfix('-', '=');
     name.is_some_and(|name| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'))
 }
 

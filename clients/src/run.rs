@@ -44,7 +44,7 @@ pub(crate) fn leftovers_notice<'a>(kind: &str, own: &str, names: impl Iterator<I
 }
 
 /// Receives a client's number and the statements of its current operation.
-pub type StatementSink = Box<dyn Fn(u32, Vec<String>) + Send + Sync>;
+pub(crate) type StatementSink = Box<dyn Fn(u32, Vec<String>) + Send + Sync>;
 
 /// The state that the connections of a run share. The run creates it before its servers have addresses, and keeps it
 /// to clean up after a start that failed or was interrupted.

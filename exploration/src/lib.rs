@@ -38,12 +38,10 @@ pub use event::{Event, ModelState};
 pub use invariant::Invariant;
 pub use messages::Message;
 pub use model::Protocol;
-pub use scope::{ModelLayer, OutOfRange, Scope};
+pub use scope::{ModelLayer, Scope};
 pub use search::{Progress, STATE_BYTES, Search, SearchOutcome};
 pub use state::{
-    ENTRIES_MAX, Entry, Log, NODES_MAX, Node, NodeIndex, NodeRenaming, Nodes, OnDisk, Read, Role, State, TERMS_MAX,
-    Vote, names_of,
+    ENTRIES_MAX, Entry, Log, NODES_MAX, Node, NodeIndex, Nodes, OnDisk, Read, Role, State, TERMS_MAX, Vote, names_of,
 };
 pub use step::Step;
 pub use trace::{TraceEvent, TraceStep, Violation, follow, possible, tell};
-pub use walk::WalkOutcome;

@@ -105,7 +105,7 @@ pub(crate) struct RaftModel {
 }
 
 impl RaftModel {
-    pub fn new(scope: &Scope) -> Self {
+    pub(crate) fn new(scope: &Scope) -> Self {
         Self {
             scope: scope.clone(),
             protocol: Protocol::new(scope.clone()),

@@ -14,7 +14,7 @@
 //! Votes and entries are written to one ordered stream, so saving a vote makes all earlier writes durable. A
 //! [`ModelDefect`] breaks one rule on purpose, to show that the search finds the resulting violation.
 //!
-//! Source: openraft 0.10.0-alpha.37, `engine/`; Raft dissertation §3 to §6. Where the two differ, the model follows
+//! Source: openraft 0.10, `engine/`; Raft dissertation §3 to §6. Where the two differ, the model follows
 //! openraft: a vote for the established leader of a term replaces one for another candidate, and an entry that a
 //! leader's message contradicts is truncated at once.
 //!
@@ -192,7 +192,7 @@ pub(crate) struct Transition<'a> {
 }
 
 impl Transition<'_> {
-    pub fn apply_step(&mut self, step: Step) {
+    pub(crate) fn apply_step(&mut self, step: Step) {
         match step {
             Step::Stand { node } => self.start_election(node),
             Step::Transfer { to, .. } => self.start_election(to),
@@ -231,7 +231,7 @@ impl Transition<'_> {
         }
     }
 
-    pub fn has_defect(&self, defect: ModelDefect) -> bool {
+    pub(crate) fn has_defect(&self, defect: ModelDefect) -> bool {
         self.scope.has_defect(defect)
     }
 
@@ -284,7 +284,7 @@ impl Transition<'_> {
     }
 
     /// Handles a vote request, and returns true if the vote is granted.
-    pub fn grant_vote(&mut self, voter: NodeIndex, request: Vote, candidate_log: &Log) -> bool {
+    pub(crate) fn grant_vote(&mut self, voter: NodeIndex, request: Vote, candidate_log: &Log) -> bool {
         let own = self.state.node(voter);
         let is_granted = !candidate_log.is_behind(&own.log) && request.replaces(own.vote);
         if is_granted {
@@ -294,7 +294,7 @@ impl Transition<'_> {
         is_granted
     }
 
-    pub fn count_vote(&mut self, candidate: NodeIndex, voter: NodeIndex) {
+    pub(crate) fn count_vote(&mut self, candidate: NodeIndex, voter: NodeIndex) {
         let own = self.state.node_mut(candidate);
         own.granted = own.granted.with(voter);
         self.lead_if_elected(candidate);
@@ -356,7 +356,7 @@ impl Transition<'_> {
 
     /// Handles the term of a leader's message, and returns true if the follower accepts it. If the follower has a newer
     /// vote, the leader steps down.
-    pub fn receive_from_leader(&mut self, leader: NodeIndex, follower: NodeIndex) -> bool {
+    pub(crate) fn receive_from_leader(&mut self, leader: NodeIndex, follower: NodeIndex) -> bool {
         let vote = self.state.node(leader).vote;
         let follower_vote = self.state.node(follower).vote;
         if !self.accept_leader(follower, vote) {
@@ -375,7 +375,7 @@ impl Transition<'_> {
     }
 
     /// Follows the leader that `vote` names and returns true, unless the follower has a newer vote.
-    pub fn accept_leader(&mut self, follower: NodeIndex, vote: Vote) -> bool {
+    pub(crate) fn accept_leader(&mut self, follower: NodeIndex, vote: Vote) -> bool {
         if !vote.replaces(self.state.node(follower).vote) {
             return false;
         }
@@ -399,7 +399,7 @@ impl Transition<'_> {
     }
 
     /// Stores a prefix of the leader's log, and returns true if the follower acknowledges it.
-    pub fn store_entries(&mut self, follower: NodeIndex, sent: &Log, leader_commit: u8) -> bool {
+    pub(crate) fn store_entries(&mut self, follower: NodeIndex, sent: &Log, leader_commit: u8) -> bool {
         // Only a conflict truncates. A follower whose log merely extends the message keeps its entries.
         let upto = sent.last();
         let common_prefix = self.state.node(follower).log.common(sent);
@@ -428,14 +428,14 @@ impl Transition<'_> {
     }
 
     /// Records that a follower has acknowledged the entries through index `upto`.
-    pub fn count_ack(&mut self, leader: NodeIndex, follower: NodeIndex, upto: u8) {
+    pub(crate) fn count_ack(&mut self, leader: NodeIndex, follower: NodeIndex, upto: u8) {
         let matched = &mut self.state.node_mut(leader).matched[usize::from(follower)];
         *matched = upto.max(*matched);
         self.advance_commit_index(leader);
     }
 
     /// Truncates a log after an entry. openraft waits until the truncation is durable, and the log is one stream.
-    pub fn truncate(&mut self, node: NodeIndex, last: u8) {
+    pub(crate) fn truncate(&mut self, node: NodeIndex, last: u8) {
         let own = *self.state.node(node);
         // A deposed leader may truncate what a later one has committed, on a node that the later one never reached:
         // that copy was not counted.
@@ -537,7 +537,7 @@ impl Transition<'_> {
     }
 
     /// Checks that a node agrees with the others on the committed entries.
-    pub fn check_applied(&mut self, node: NodeIndex) {
+    pub(crate) fn check_applied(&mut self, node: NodeIndex) {
         let own = self.state.node(node);
         let applied = own.log.upto(own.commit);
         if applied.common(&self.state.committed) < own.commit.min(self.state.committed.last()) {
@@ -546,7 +546,7 @@ impl Transition<'_> {
     }
 
     /// Checks that two logs with the same entry are equal up to it.
-    pub fn check_log_matching(&mut self, node: NodeIndex) {
+    pub(crate) fn check_log_matching(&mut self, node: NodeIndex) {
         let own = self.state.node(node).log;
 
         // An index and a term identify an entry, so the terms must differ at every index after the common prefix.
@@ -627,7 +627,7 @@ impl Transition<'_> {
     }
 
     /// Records that a node has answered the leader since the read arrived.
-    pub fn confirm_read(&mut self, leader: NodeIndex, by: NodeIndex) {
+    pub(crate) fn confirm_read(&mut self, leader: NodeIndex, by: NodeIndex) {
         let voters = self.state.voters(leader);
         if let Some(read) = self.state.read.as_mut().filter(|read| read.leader == leader) {
             read.confirmed = read.confirmed.with(by);
@@ -648,7 +648,7 @@ impl Transition<'_> {
     }
 
     /// Drops a read if its node is not the leader anymore.
-    pub fn drop_read_if_deposed(&mut self) {
+    pub(crate) fn drop_read_if_deposed(&mut self) {
         let leads = |read: &Read| self.state.node(read.leader).leads();
         if self.state.read.as_ref().is_some_and(|read| !leads(read)) {
             self.state.read = None;

@@ -1,6 +1,6 @@
 //! Snapshots: the rules by which the bundled store makes, sends and installs them.
 //!
-//! Source: openraft 0.10.0-alpha.37, `engine/handler/{following_handler,log_handler}`, `progress/entry`, and the
+//! Source: openraft 0.10, `engine/handler/{following_handler,log_handler}`, `progress/entry`, and the
 //! store's `consensus/storage/machine.rs`. A node removes log entries once a snapshot with them is durable, and
 //! restarts from that snapshot. A leader that has dropped entries which a follower needs sends its snapshot. The
 //! follower ignores it if its own commit index is at least as high. If its log has another entry at the snapshot's end,
@@ -59,12 +59,12 @@ impl Scope {
 
 impl Transition<'_> {
     /// Makes a snapshot. It is written beside the log, so a crash before it is durable changes nothing.
-    pub fn take_snapshot(&mut self, node: NodeIndex) {
+    pub(crate) fn take_snapshot(&mut self, node: NodeIndex) {
         let own = self.state.node_mut(node);
         own.set_durable_snapshot(own.commit);
     }
 
-    pub fn install_snapshot(&mut self, leader: NodeIndex, follower: NodeIndex) {
+    pub(crate) fn install_snapshot(&mut self, leader: NodeIndex, follower: NodeIndex) {
         if !self.receive_from_leader(leader, follower) {
             return;
         }

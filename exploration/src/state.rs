@@ -39,7 +39,7 @@ impl Nodes {
 
     /// Returns the set with a node added if it is missing, and removed otherwise.
     #[must_use]
-    pub fn toggled(self, node: NodeIndex) -> Self {
+    pub(crate) fn toggled(self, node: NodeIndex) -> Self {
         Self(self.0 ^ 1 << node)
     }
 
@@ -54,7 +54,7 @@ impl Nodes {
     }
 
     /// Returns true if `others` include a majority of `self`, which are voters.
-    pub fn majority_in(self, others: Self) -> bool {
+    pub(crate) fn majority_in(self, others: Self) -> bool {
         2 * (self.0 & others.0).count_ones() > self.count()
     }
 
@@ -164,13 +164,13 @@ impl Log {
     }
 
     /// Returns the index of the last entry that changes the voters; 0 if none does.
-    pub fn changed_at(&self) -> u8 {
+    pub(crate) fn changed_at(&self) -> u8 {
         let index = self.entries().iter().rposition(|entry| entry.voters().is_some());
         index.map_or(0, |index| index as u8 + 1)
     }
 
     /// Returns the index of the first entry of a term.
-    pub fn first_of(&self, term: u8) -> Option<u8> {
+    pub(crate) fn first_of(&self, term: u8) -> Option<u8> {
         let index = self.entries().iter().position(|entry| entry.term() == term);
         index.map(|index| index as u8 + 1)
     }
@@ -409,7 +409,7 @@ impl State {
     }
 
     /// Returns a mutable reference to a node.
-    pub fn node_mut(&mut self, node: NodeIndex) -> &mut Node {
+    pub(crate) fn node_mut(&mut self, node: NodeIndex) -> &mut Node {
         &mut self.nodes[usize::from(node)]
     }
 
@@ -422,7 +422,7 @@ impl State {
     fn encode(&self) -> [u8; BYTES] {
         let mut bytes = [0; BYTES];
         let (node_bytes, rest) = bytes.split_at_mut(NODES_MAX * NODE_BYTES);
-        for (node, bytes) in self.nodes.iter().zip(node_bytes.chunks_exact_mut(NODE_BYTES)) {
+        for (node, bytes) in self.nodes.iter().zip(node_bytes.as_chunks_mut::<NODE_BYTES>().0) {
             encode_log(&node.log, &mut bytes[..8]);
             bytes[8] = node.vote.term | node.vote.candidate << 3 | u8::from(node.vote.is_established) << 6;
             bytes[9] = node.role as u8;
@@ -595,19 +595,19 @@ pub struct NodeRenaming(pub [NodeIndex; NODES_MAX]);
 
 impl NodeRenaming {
     /// Returns the new name of a node.
-    pub fn of(&self, node: NodeIndex) -> NodeIndex {
+    pub(crate) fn of(&self, node: NodeIndex) -> NodeIndex {
         self.0[usize::from(node)]
     }
 
     /// Returns the new names of several nodes.
-    pub fn of_all(&self, nodes: Nodes) -> Nodes {
+    pub(crate) fn of_all(&self, nodes: Nodes) -> Nodes {
         let bits = self.0.iter().enumerate().map(|(old, new)| (nodes.0 >> old & 1) << new);
         Nodes(bits.fold(0, |all, bit| all | bit))
     }
 
     /// Returns the inverse permutation.
     #[must_use]
-    pub fn undone(&self) -> Self {
+    pub(crate) fn undone(&self) -> Self {
         let mut undone = Self::default();
         for (old, new) in (0..).zip(self.0) {
             undone.0[usize::from(new)] = old;
@@ -617,7 +617,7 @@ impl NodeRenaming {
 
     /// Returns the permutation that applies this one, and then `next`.
     #[must_use]
-    pub fn then(&self, next: &Self) -> Self {
+    pub(crate) fn then(&self, next: &Self) -> Self {
         Self(self.0.map(|name| next.of(name)))
     }
 }

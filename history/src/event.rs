@@ -12,6 +12,7 @@ use crate::value::Value;
 /// An event: one line of a history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
+#[non_exhaustive]
 pub enum Event {
     /// A process sends a request to a node.
     Invoke(Invocation),
@@ -155,6 +156,7 @@ pub struct Cause {
 /// Classes of causes; the workload's `classify` decides which of them mean `fail` and which `info`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
 pub enum CauseCode {
     /// There was no connection; nothing was sent.
     NotConnected,

@@ -45,17 +45,17 @@ pub(crate) struct Span {
 
 impl Span {
     #[inline]
-    pub fn len(self) -> usize {
+    pub(crate) fn len(self) -> usize {
         (self.end - self.begin) as usize
     }
 
     #[inline]
-    pub fn bytes(self, texts: &str) -> &[u8] {
+    pub(crate) fn bytes(self, texts: &str) -> &[u8] {
         &texts.as_bytes()[self.begin as usize..self.end as usize]
     }
 
     #[inline]
-    pub fn as_str(self, texts: &str) -> &str {
+    pub(crate) fn as_str(self, texts: &str) -> &str {
         &texts[self.begin as usize..self.end as usize]
     }
 }
@@ -63,7 +63,7 @@ impl Span {
 impl FlatValueStore {
     /// Returns the value that begins at `index`.
     #[inline(always)]
-    pub fn view(&self, index: u32) -> ValueView<'_> {
+    pub(crate) fn view(&self, index: u32) -> ValueView<'_> {
         match self.nodes[index as usize] {
             ValueNode::Null => ValueView::Null,
             ValueNode::Bool(truth) => ValueView::Bool(truth),

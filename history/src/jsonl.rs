@@ -107,6 +107,7 @@ impl<W: Write> Writer<W> {
 
 /// An error from reading a history.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ReadError {
     /// The file cannot be opened or read.
     #[error("cannot read {path}: {source}", path = path.display())]

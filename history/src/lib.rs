@@ -11,6 +11,7 @@
     allow(dead_code, reason = "some helpers serve only the importers")
 )]
 
+#[doc(hidden)]
 pub mod binary;
 #[doc(hidden)]
 pub mod campaign;
@@ -18,10 +19,12 @@ mod check_settings;
 #[doc(hidden)]
 pub mod crash;
 pub mod event;
+#[doc(hidden)]
 pub mod evidence;
 #[cfg(feature = "import")]
 #[doc(hidden)]
 pub mod export;
+#[doc(hidden)]
 pub mod fault;
 mod fields;
 #[doc(hidden)]
@@ -32,10 +35,12 @@ mod flat;
 pub mod follow;
 pub mod id;
 #[cfg(feature = "import")]
+#[doc(hidden)]
 pub mod import;
 pub mod jsonl;
 #[doc(hidden)]
 pub mod log;
+#[doc(hidden)]
 pub mod manifest;
 mod named_enum;
 #[doc(hidden)]
@@ -49,6 +54,7 @@ pub mod phantom;
 pub mod picture;
 #[doc(hidden)]
 pub mod reason;
+#[doc(hidden)]
 pub mod record;
 pub mod report;
 #[doc(hidden)]
@@ -73,20 +79,24 @@ pub use event::{
     Cause, CauseCode, Completion, Ending, Event, Invocation, LeaderEvent, NemesisAction, NemesisEvent, NodeEvent,
     NodeState, Phase, PhaseEvent,
 };
+#[doc(hidden)]
 pub use evidence::Evidence;
+#[doc(hidden)]
 pub use fault::{
-    ClockEffect, Declaration, Direction, DiskEffect, Fault, FaultKind, FolderEffect, FolderPart, LinkEffect, Moment,
-    Needs, Outage, Schedule, Select, Step,
+    ClockEffect, Direction, Fault, FolderEffect, FolderPart, Moment, Needs, Outage, Schedule, Select, Step,
 };
+pub use fault::{DiskEffect, FaultKind, LinkEffect};
 pub use fields::Fields;
 pub use finding::{AnomalyClass, Blocked, DrawnOperation, Finding, Minimised};
 #[doc(hidden)]
 pub use follow::{Declared, FollowedSummary};
 pub use id::{Incarnation, LogIndex, MemberId, NodeId, ProcessId, Revision, Seq, Term};
+#[doc(hidden)]
 pub use manifest::Manifest;
 pub use operation::Operation;
 #[doc(hidden)]
 pub use picture::Picture;
+#[doc(hidden)]
 pub use record::{Record, RecordError};
 pub use report::{Outcome, Property, PropertyClass, Report};
 #[doc(hidden)]

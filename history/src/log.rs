@@ -112,8 +112,8 @@ impl fmt::Display for LogLine {
 
 /// Returns the node whose log is the file `name`, which is relative to the run directory.
 pub fn node_of(name: &str) -> Option<NodeId> {
-    let of_cluster = name.strip_prefix("nodes/").and_then(|rest| rest.strip_suffix("/log"));
-    let of_maelstrom = || name.strip_prefix("node-logs/")?.strip_suffix(".log");
+    let of_cluster = name.strip_circumfix("nodes/", "/log");
+    let of_maelstrom = || name.strip_circumfix("node-logs/", ".log");
     of_cluster.or_else(of_maelstrom)?.parse().ok()
 }
 

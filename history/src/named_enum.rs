@@ -7,18 +7,18 @@
 #[doc(hidden)]
 #[macro_export]
 macro_rules! named_enum {
-    ($(#[$meta:meta])* pub enum $enum:ident { $($(#[$doc:meta])* $variant:ident = $name:literal,)* }) => {
+    ($(#[$meta:meta])* $vis:vis enum $enum:ident { $($(#[$doc:meta])* $variant:ident = $name:literal,)* }) => {
         $(#[$meta])*
-        pub enum $enum {
+        $vis enum $enum {
             $($(#[$doc])* $variant,)*
         }
 
         impl $enum {
             /// All variants, in the order of their declaration.
-            pub const ALL: [Self; [$($name),*].len()] = [$(Self::$variant),*];
+            $vis const ALL: [Self; [$($name),*].len()] = [$(Self::$variant),*];
 
             /// Returns the name in flags, files and reports.
-            pub fn name(self) -> &'static str {
+            $vis fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)*
                 }
@@ -33,9 +33,9 @@ macro_rules! named_enum {
     };
     (
         $(#[$meta:meta])*
-        pub enum $enum:ident: $type:ty { $($(#[$doc:meta])* $variant:ident = $name:literal => $details:expr,)* }
+        $vis:vis enum $enum:ident: $type:ty { $($(#[$doc:meta])* $variant:ident = $name:literal => $details:expr,)* }
     ) => {
-        $crate::named_enum! { $(#[$meta])* pub enum $enum { $($(#[$doc])* $variant = $name,)* } }
+        $crate::named_enum! { $(#[$meta])* $vis enum $enum { $($(#[$doc])* $variant = $name,)* } }
 
         impl $enum {
             fn details(self) -> $type {

@@ -12,8 +12,7 @@ use crate::view::ValueView;
 ///
 /// A process runs one operation at a time, and ends with an indeterminate one. So an importer may need several
 /// processes for one client. [`pair`] removes the field, and gives all of their operations the same process.
-#[doc(hidden)]
-pub const SESSION_FIELD: &str = "tribunal/session";
+pub(crate) const SESSION_FIELD: &str = "tribunal/session";
 
 /// Returns the process whose session an operation with this input continues, if that is not its own.
 #[doc(hidden)]
@@ -72,6 +71,7 @@ pub struct Operation {
 
 /// A contradiction between events of a history.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum PairError {
     /// A process invoked an operation while another one was open.
     #[error(

@@ -62,7 +62,7 @@ pub fn moment(time_ns: u64) -> String {
 }
 
 /// Returns the number of events between two that have no times; `None` if they have.
-pub fn events_between(from_ns: u64, to_ns: u64) -> Option<u64> {
+pub(crate) fn events_between(from_ns: u64, to_ns: u64) -> Option<u64> {
     (!is_time(from_ns)).then(|| to_ns.saturating_sub(from_ns) / STEP_NS)
 }
 

@@ -77,7 +77,7 @@ impl Value {
     /// Returns the name, if this is a string or a keyword: both name a function or a step.
     pub fn as_name(&self) -> Option<&str> {
         match self {
-            Self::Text(name) => Some(name.strip_prefix(':').unwrap_or(name)),
+            Self::Text(name) => Some(name.trim_prefix(':')),
             Self::Literal(name) => name.strip_prefix(':'),
             _ => None,
         }
@@ -301,6 +301,8 @@ impl<'de> Visitor<'de> for ValueVisitor {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -332,7 +334,7 @@ mod tests {
         // Sets are never written like this, so these are maps.
         for map in [r##"{"#set":[2,1]}"##, r##"{"#set":1}"##, r##"{"#edn":":a","b":1}"##] {
             let value: Value = serde_json::from_str(map).expect("reads");
-            assert!(matches!(value, Value::Map(_)), "{map}");
+            assert_matches!(value, Value::Map(_), "{map}");
             assert_eq!(serde_json::to_string(&value).expect("serializes"), map);
         }
     }

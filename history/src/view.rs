@@ -137,7 +137,7 @@ impl<'a> ValueView<'a> {
     #[inline]
     pub fn as_name(self) -> Option<&'a str> {
         match self {
-            Self::Text(name) => Some(name.strip_prefix(':').unwrap_or(name)),
+            Self::Text(name) => Some(name.trim_prefix(':')),
             Self::Literal(name) => name.strip_prefix(':'),
             _ => None,
         }

@@ -75,7 +75,6 @@ impl Coverage {
     }
 
     /// Like [`Coverage::property`], and also returns the beginning of the detail if some faults never took effect.
-    #[doc(hidden)]
     pub fn property_and_misses(&self, names: &[&str], events: &[Event]) -> (Property, Option<String>) {
         let kinds = self
             .kinds

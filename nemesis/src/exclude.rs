@@ -36,7 +36,6 @@ enum ExcludedTarget {
 }
 
 /// The state of a cluster in which a fault is about to start.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct FaultContext<'a> {
     members: &'a [NodeId],
@@ -122,7 +121,6 @@ impl Exclusion {
     }
 
     /// Returns true if `fault` must not start on `nodes`. The nodes of its other active faults count toward a majority.
-    #[doc(hidden)]
     pub fn forbids(&self, fault: &Fault, nodes: &[NodeId], context: FaultContext<'_>) -> bool {
         let protected = self.node().or(context.leader.filter(|_| self.is_leader()));
         let active = context.active.iter().filter(|(other, _)| self.limits_target_of(other));

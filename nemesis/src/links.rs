@@ -15,7 +15,7 @@ pub fn pairs(fault: &Fault, nodes: &[NodeId], all: &[NodeId]) -> BTreeSet<Pair> 
     match fault {
         Fault::Isolate { direction, .. } | Fault::Link { direction, .. } => links_of_nodes(nodes, *direction, all),
         // Each link is a sender followed by its receiver. A schedule has one, and a custom fault may have several.
-        Fault::DirectedLink { .. } => nodes.chunks_exact(2).map(|ends| (ends[0], ends[1])).collect(),
+        Fault::DirectedLink { .. } => nodes.as_chunks::<2>().0.iter().map(|ends| (ends[0], ends[1])).collect(),
         Fault::Split { .. } => {
             let rest: Vec<NodeId> = all.iter().filter(|node| !nodes.contains(node)).copied().collect();
             links_between(nodes, &rest)

@@ -27,7 +27,7 @@ impl PlacementContext<'_> {
     ///
     /// A target that means "any such node" (a follower, the stand-in for an unknown leader, the turn of a named fault)
     /// moves to the next node that is not busy. All other targets stay, and the driver ends the conflicting fault.
-    pub fn choose_target_nodes(&self, fault: &Fault, select: &Select) -> Result<Vec<NodeId>, PlacementError> {
+    pub(crate) fn choose_target_nodes(&self, fault: &Fault, select: &Select) -> Result<Vec<NodeId>, PlacementError> {
         let is_restricted = self.permitted.len() < self.view.members.len();
         if self.permitted.is_empty() && is_restricted {
             return Err(PlacementError::Excluded);

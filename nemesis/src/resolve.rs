@@ -98,7 +98,7 @@ pub fn resolve(select: &Select, view: &View) -> Result<Vec<NodeId>, ResolveError
 }
 
 /// Returns true if the leader must be known to resolve `select`.
-pub fn needs_leader(select: &Select) -> bool {
+pub(crate) fn needs_leader(select: &Select) -> bool {
     match select {
         Select::Leader { .. } | Select::Follower { .. } | Select::Majority { .. } => true,
         Select::Nodes { .. } | Select::Restarted { .. } | Select::All | Select::Spare => false,
@@ -106,7 +106,7 @@ pub fn needs_leader(select: &Select) -> bool {
 }
 
 /// Returns true if the leader must be known to resolve the [`targets`] of `fault`.
-pub fn targets_need_leader(fault: &Fault) -> bool {
+pub(crate) fn targets_need_leader(fault: &Fault) -> bool {
     match fault {
         Fault::DirectedLink { from, to, .. } => needs_leader(from) || needs_leader(to),
         other => needs_leader(other.select()),

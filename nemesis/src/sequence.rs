@@ -267,7 +267,6 @@ impl Sequence {
     }
 
     /// Returns the shortest time limit, in whole seconds, into which one round fits for every seed.
-    #[doc(hidden)]
     pub fn time_limit_min(&self) -> Duration {
         let mut previous_end_ms = 0;
         let mut round_ms = 0;

@@ -51,7 +51,6 @@ pub trait Target: Send + 'static {
     }
 
     /// Returns the exclusions for the steps of the schedule, or for the faults that triggers and requests add.
-    #[doc(hidden)]
     fn exclusions(&self, _is_scheduled: bool) -> Vec<Exclusion> {
         Vec::new()
     }

@@ -36,7 +36,6 @@ pub trait Triggers: Send + Sync {
     fn close(&self);
 
     /// Returns the faults that a script requests beside those of the events.
-    #[doc(hidden)]
     fn requests(&self) -> Option<&FaultRequests> {
         None
     }

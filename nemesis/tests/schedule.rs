@@ -1,5 +1,6 @@
 //! Properties of every schedule, whatever its plan.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -176,7 +177,7 @@ fn first_bridge_fault_targets_follower() {
             &[],
         );
         let mut bridges = schedule.steps.iter().map(|step| step.fault.select().clone());
-        assert!(matches!(bridges.next(), Some(Select::Follower { .. })), "seed {seed}");
+        assert_matches!(bridges.next(), Some(Select::Follower { .. }), "seed {seed}");
         later.extend(bridges);
     }
     assert!(later.iter().any(|select| matches!(select, Select::Leader { .. })));
@@ -199,7 +200,7 @@ fn first_isolation_targets_leader_and_outlasts_election() {
                 )
             })
             .expect("a full deck");
-        assert!(matches!(isolation.fault.select(), Select::Leader { .. }), "seed {seed}");
+        assert_matches!(isolation.fault.select(), Select::Leader { .. }, "seed {seed}");
         assert!(
             isolation.duration_ms >= 2500,
             "seed {seed}: {} ms",
@@ -226,11 +227,11 @@ fn two_kills_include_a_majority_and_four_cover_all_target_types() {
         let shapes: Vec<&str> = schedule.steps.iter().map(|step| shape(step.fault.select())).collect();
         assert!(shapes.len() >= 12, "seed {seed}: {shapes:?}");
         first.insert(shapes[0]);
-        for pair in shapes.chunks_exact(2) {
+        for pair in shapes.as_chunks::<2>().0 {
             let large = pair.iter().filter(|shape| ["majority", "all"].contains(shape)).count();
             assert_eq!(large, 1, "seed {seed}: {shapes:?}");
         }
-        for four in shapes.chunks_exact(4) {
+        for four in shapes.as_chunks::<4>().0 {
             assert_eq!(four.iter().collect::<BTreeSet<_>>().len(), 4, "seed {seed}: {shapes:?}");
             assert!(
                 four[..2].contains(&"all"),

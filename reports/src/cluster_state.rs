@@ -4,10 +4,10 @@ use tribunal_history::picture::{Basis, Holding, MemberPicture};
 use tribunal_history::{Finding, LogIndex, Picture, Term};
 
 /// Maximum number of members shown.
-pub const MEMBERS_MAX: usize = 15;
+pub(crate) const MEMBERS_MAX: usize = 15;
 
 /// Column headings.
-pub const HEADS: [&str; 8] = [
+pub(crate) const HEADS: [&str; 8] = [
     "node",
     "role",
     "state",
@@ -25,7 +25,7 @@ pub(crate) fn table_of(finding: &Finding) -> Option<&Picture> {
 }
 
 /// Returns the row of a member, in the order of [`HEADS`].
-pub fn member_row(member: &MemberPicture) -> [String; 8] {
+pub(crate) fn member_row(member: &MemberPicture) -> [String; 8] {
     let name = match member.node {
         Some(node) => node.to_string(),
         None => format!("member {}", member.member),
@@ -75,7 +75,7 @@ pub fn member_row(member: &MemberPicture) -> [String; 8] {
 }
 
 /// Returns the caption, with the entry in question.
-pub fn caption(picture: &Picture) -> String {
+pub(crate) fn caption(picture: &Picture) -> String {
     let Some(entry) = picture.entry else {
         return "Cluster state at the violation".to_owned();
     };
@@ -92,7 +92,7 @@ pub fn caption(picture: &Picture) -> String {
 }
 
 /// Returns the CSS class for whether a member had the entry.
-pub fn css_class(holds: Holding) -> &'static str {
+pub(crate) fn css_class(holds: Holding) -> &'static str {
     match holds {
         Holding::Log | Holding::Snapshot => "good",
         Holding::No | Holding::Other => "bad",

@@ -62,7 +62,7 @@ impl Counting {
                 self.given_up += 1;
                 (end.process, Ending::Info, end.time_ns)
             }
-            Event::Nemesis(_) | Event::Node(_) | Event::Leader(_) | Event::Phase(_) => return,
+            _ => return,
         };
         if let Some((tally, invoked_ns)) = self.open.remove(&process) {
             self.tallies[tally].add(ending, invoked_ns, Some(time_ns));

@@ -23,9 +23,7 @@ mod html;
 pub mod index;
 pub mod isolation;
 mod junit;
-#[doc(hidden)]
 pub mod log_clues;
-#[doc(hidden)]
 pub mod outage;
 pub mod probes;
 pub mod statements;
@@ -39,22 +37,20 @@ use tribunal_drawing::words;
 
 pub use collect::{Counting, FaultSuccesses, fault_summaries, function_counts, leader_spans};
 pub use findings::finding_lines;
-#[doc(hidden)]
 pub use findings::{FILE_OPERATIONS_FILE, FileOperationMark, FileOperationRow, TraceNode, TraceState, TraceStates};
-#[doc(hidden)]
 pub use findings::{LaneNode, LaneStep, NodeLanes, ProcessState, StepKind};
 pub use html::{Annotate, Annotation, NO_ANNOTATIONS, ORIGIN_FILE, brief, html};
-pub use junit::{JunitError, junit};
+pub(crate) use junit::JunitError;
+pub use junit::junit;
 pub use summary::{SUMMARY_BYTES_MAX, summary};
 pub use svg::messages::{MESSAGES_FILE, SentMessage, messages_json, messages_svg};
 pub use svg::timeline::timeline_svg;
 pub use terminal::{SERVER_PROPERTY, Verbosity, closing_lines, last_lines};
 pub use text::{fenced, json, markdown, printed, shell_word, visible};
 pub use tribunal_history::Report;
-#[doc(hidden)]
 pub use words::fault as describe_fault;
 pub use words::{failure, grouped, plural, run_outcome, verdict};
-pub use write::{RebuildError, rebuild, write};
+pub use write::{rebuild, write};
 
 /// The note with a line for each exception that a node survived.
 pub const EXCEPTIONS_PROPERTY: &str = "survived-exceptions";

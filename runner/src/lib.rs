@@ -25,33 +25,31 @@ pub use tribunal_workload::definition::{GeneratorContext, Profile, Protocol, Wor
 pub use tribunal_workload::{Call, Client, Draw, Failure, MessageWorkload, Request, Response};
 pub use tribunal_world_process::helper::set as use_tribunal_program;
 
-pub use self::backend::{Backend, Test};
+pub use self::backend::Test;
 pub use self::builder::{TestBuilder, TestResult};
-pub use self::commands::TestRunner;
 pub use self::config::{
-    BoxClient, Check, CheckResult, ClientContext, ClientFactory, Entries, ExternalModel, Fault, FaultTarget, History,
-    Injection, ModelCheck, ModelResult, Node, Registry, RunConfig,
+    BoxClient, Check, CheckResult, ClientContext, ClientFactory, Fault, FaultTarget, History, Injection, ModelCheck,
+    Node, Registry,
 };
-pub use self::execution::{Progress, Quiet, Stage};
-pub use self::output::RunError;
-pub use self::support::threads::block_on;
 // The command line uses these modules.
-#[doc(hidden)]
-pub use self::{
-    backend::process::{bisect_divergence, reproduce},
-    backend::run,
-    checks::{agreement, evidence, streamed},
-    commands::{bench, check, control, demo, doctor, isolation, quorum, reseed},
-    config::resolve::ignored,
-    config::settings,
-    execution::recorder,
-    output::{recheck, report, run_dir},
-    support::{counted, grouped, nanos, program, threads, user_program},
-    verdict::{outcome, sensitivity},
-};
 #[cfg(feature = "bundled")]
 #[doc(hidden)]
 pub use self::{
     backend::simulation::{record, run as simulated},
     commands::{campaigns, explore, rediscover, schema, search, shrink, sweep},
+};
+#[doc(hidden)]
+pub use self::{
+    backend::{Backend, process::reproduce, run},
+    checks::{agreement, evidence, streamed},
+    commands::{TestRunner, bench, check, control, demo, doctor, isolation, quorum, reseed},
+    config::{Entries, ExternalModel, RunConfig, resolve::ignored, settings},
+    execution::{Progress, Quiet, Stage, recorder},
+    output::{RunError, report, run_dir},
+    support::{
+        counted, grouped, program,
+        threads::{self, block_on},
+        user_program,
+    },
+    verdict::{outcome, sensitivity},
 };

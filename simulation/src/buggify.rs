@@ -22,13 +22,13 @@ pub struct Buggify {
     pub enabled: f64,
     /// Probability that an enabled point is triggered when it is passed.
     pub acts: f64,
-    /// Probability for a point that the node has not reached for [`RARE_POINT_INTERVAL`]. The higher of the two
+    /// Probability for a point that the node has not reached for `RARE_POINT_INTERVAL`. The higher of the two
     /// applies.
     pub acts_seldom: f64,
 }
 
 /// A fault point counts as rare if a node has not reached it for this long.
-pub const RARE_POINT_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const RARE_POINT_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Buggify {
     /// No point is triggered.

@@ -16,7 +16,7 @@ const MONOTONIC_START: u64 = 3_600_000_000_000;
 const WALL_START: u64 = 1_767_225_600_000_000_000;
 
 /// Largest deviation of a clock's speed, fast or slow, in parts per million.
-pub const DRIFT_PPM_MAX: i32 = 900_000;
+pub(crate) const DRIFT_PPM_MAX: i32 = 900_000;
 
 /// Relation of a host's clocks to the true time.
 #[derive(Clone, Copy, Debug)]

@@ -57,6 +57,7 @@
 //! Computing takes no time: between two awaits the clock stands still. Reads and writes of a disk take no time either,
 //! unless [`DiskSettings`] says so. Each call has its own connection. Directories are durable as soon as they are
 //! created.
+#![doc(hidden)]
 
 mod buggify;
 mod clock;
@@ -72,21 +73,17 @@ mod runtime;
 mod simulation;
 mod world;
 
-pub use buggify::{Buggify, RARE_POINT_INTERVAL};
-pub use clock::{DRIFT_PPM_MAX, SimClock};
+pub use buggify::Buggify;
+pub use clock::SimClock;
 pub use crash::Crash;
-pub use disk::{DiskCounters, DiskImage, DiskSettings, DurableChanges, DurableView, SimDisk, SimFile, UnsyncedWeights};
+pub use disk::{DiskCounters, DiskImage, DiskSettings, DurableView, SimDisk, SimFile, UnsyncedWeights};
 pub use env::SimEnv;
 pub use evidence::Recorded;
-pub use executor::timer::SimSleep;
 pub use executor::{Finding, FindingKind, Limits, StopReason, trace};
 pub use host::Host;
-pub use network::{CallDecision, Cut, LinkCounters, LinkSettings, SimStream, SimTransport};
+pub use network::{CallDecision, Cut, LinkCounters, LinkSettings, SimStream};
 pub use random::Delay;
-pub use runtime::{
-    Elapsed, JoinError, JoinHandle, SimInstant, SimRuntime, SimWatch, SimWatchReceiver, SimWatchSender, Timeout,
-    yield_now,
-};
+pub use runtime::{JoinError, JoinHandle, SimRuntime, Timeout, yield_now};
 pub use simulation::{Settings, Simulation};
 pub use world::World;
 

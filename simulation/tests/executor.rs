@@ -1,6 +1,7 @@
 //! Tests of time, order and lifecycle, without network or disk.
 #![expect(clippy::disallowed_methods, reason = "one test brings in a thread to see it refused")]
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -278,7 +279,7 @@ fn wake_from_foreign_thread_is_rejected_and_reported() {
     let outcome = std::thread::spawn(move || waker.wake()).join();
     assert!(outcome.is_err(), "the thread panics");
     let (findings, _) = world.findings();
-    assert!(matches!(findings[..], [ref one] if matches!(one.kind, FindingKind::ForeignWake)));
+    assert_matches!(findings[..], [ref one] if matches!(one.kind, FindingKind::ForeignWake));
 }
 
 #[test]
@@ -298,10 +299,8 @@ fn spawn_in_drop_after_crash_is_reported() {
     simulation.run_for(SECOND).expect("runs");
     world.crash(N1, Crash::PROCESS);
     let (findings, _) = world.findings();
-    assert!(
-        matches!(findings[..], [ref one] if matches!(one.kind, FindingKind::ActsAfterDeath { .. })),
-        "{findings:?}"
-    );
+    assert_matches!(findings[..], [ref one] if matches!(one.kind, FindingKind::ActsAfterDeath { .. }),
+        "{findings:?}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests of calls and streams over unreliable links.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -380,10 +381,7 @@ fn stream_breaks_after_partition_drops_its_data() {
         world.sleep(SECOND).await;
         world.heal(P1, P2);
         let broken = (stream.send(Bytes::from("3")).await, stream.receive().await);
-        assert!(matches!(
-            broken,
-            (Err(CallError::TimedOut(_)), Err(CallError::TimedOut(_)))
-        ));
+        assert_matches!(broken, (Err(CallError::TimedOut(_)), Err(CallError::TimedOut(_))));
         let mut idle = env.transport().stream(M2, "echo").await.expect("accepted");
         world.cut(P1, P2, Cut::Silent);
         world.sleep(SECOND).await;
@@ -405,7 +403,7 @@ fn stream_breaks_when_peer_is_lost() {
         let mut stream = env.transport().stream(M2, "echo").await.expect("accepted");
         world.crash(N2, Crash::PROCESS);
         let broken = stream.receive().await;
-        assert!(matches!(broken, Err(CallError::TimedOut(_))), "{broken:?}");
+        assert_matches!(broken, Err(CallError::TimedOut(_)));
         let refused = env.transport().stream(M2, "echo").await;
         assert!(matches!(refused, Err(CallError::Refused(_))));
         world.crash(N2, Crash::MACHINE);
@@ -421,7 +419,7 @@ fn stream_breaks_when_peer_is_lost() {
         stream.receive().await
     };
     let broken = pair.simulation.run_until(SECOND * 60, talk).expect("it ends");
-    assert!(matches!(broken, Err(CallError::TimedOut(_))), "{broken:?}");
+    assert_matches!(broken, Err(CallError::TimedOut(_)));
 }
 
 #[test]

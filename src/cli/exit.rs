@@ -7,18 +7,18 @@ use tribunal_world_process::ssh::SshError;
 use super::explore::defects::explain_model_defect;
 
 /// The result of a command.
-pub type CommandResult = Result<u8, FatalError>;
+pub(crate) type CommandResult = Result<u8, FatalError>;
 
 /// An error that ends a command. `?` makes it an error of the harness, and [`usage_error`] one of the user.
 #[derive(Debug)]
-pub struct FatalError {
+pub(crate) struct FatalError {
     error: anyhow::Error,
     code: u8,
 }
 
 impl FatalError {
     /// Prints the error, and returns its exit code.
-    pub fn report(self) -> u8 {
+    pub(crate) fn report(self) -> u8 {
         super::print_error(&self.error);
         self.code
     }
@@ -34,7 +34,7 @@ impl<E: Into<anyhow::Error>> From<E> for FatalError {
 }
 
 /// Marks an error as wrong usage or malformed input.
-pub fn usage_error(error: impl Into<anyhow::Error>) -> FatalError {
+pub(crate) fn usage_error(error: impl Into<anyhow::Error>) -> FatalError {
     let error: anyhow::Error = error.into();
     // The store does not know the names of the model's defects.
     let explanation = error.downcast_ref().and_then(explain_model_defect);
@@ -50,7 +50,7 @@ pub fn usage_error(error: impl Into<anyhow::Error>) -> FatalError {
 }
 
 /// Like [`usage_error`], unless the runs directory cannot be written.
-pub fn usage_error_unless_unwritable(error: anyhow::Error) -> FatalError {
+pub(crate) fn usage_error_unless_unwritable(error: anyhow::Error) -> FatalError {
     match error.is::<RunDirError>() {
         true => error.into(),
         false => usage_error(error),

@@ -3,7 +3,7 @@
 
 pub mod api;
 pub mod auth;
-pub mod bolt;
+pub(crate) mod bolt;
 pub mod consensus;
 pub mod defect;
 pub mod flags;

@@ -41,7 +41,7 @@ pub(crate) struct PendingProposal<'a> {
 }
 
 impl PendingProposal<'_> {
-    pub fn mark_succeeded(mut self) {
+    pub(crate) fn mark_succeeded(mut self) {
         self.has_succeeded = true;
     }
 }

@@ -65,73 +65,73 @@ pub const APPEND_BEFORE_SYNC: Point = crash_or_delay_point(
     "unacknowledged entries that may be lost, torn or intact",
 );
 /// Entries are durable, but consensus does not know yet.
-pub const APPEND_AFTER_SYNC: Point = crash_point(
+pub(crate) const APPEND_AFTER_SYNC: Point = crash_point(
     "wal.append.after-sync",
     "durable entries that were never acknowledged, which a new leader may have replaced",
 );
 /// A vote is written but not synced.
-pub const VOTE_BEFORE_SYNC: Point =
+pub(crate) const VOTE_BEFORE_SYNC: Point =
     crash_or_delay_point("wal.vote.before-sync", "a vote that was not sent yet, and may be lost");
 /// A vote is durable but not answered.
-pub const VOTE_AFTER_SYNC: Point = crash_point(
+pub(crate) const VOTE_AFTER_SYNC: Point = crash_point(
     "wal.vote.after-sync",
     "a durable vote that the candidate never receives",
 );
 /// A truncation is written but not synced.
-pub const TRUNCATE_BEFORE_SYNC: Point = crash_or_delay_point(
+pub(crate) const TRUNCATE_BEFORE_SYNC: Point = crash_or_delay_point(
     "log.truncate.before-sync",
     "entries that conflict with the leader's log, and may not be truncated",
 )
 .rare();
 /// A truncation is durable, but the replacing entries are not written.
-pub const TRUNCATE_AFTER_SYNC: Point = crash_point(
+pub(crate) const TRUNCATE_AFTER_SYNC: Point = crash_point(
     "log.truncate.after-sync",
     "a truncated log without the entries that replace its end",
 )
 .rare();
 /// A purge is written but not synced.
-pub const PURGE_BEFORE_SYNC: Point = crash_or_delay_point(
+pub(crate) const PURGE_BEFORE_SYNC: Point = crash_or_delay_point(
     "wal.purge.before-sync",
     "entries that a snapshot covers, which may not be purged",
 )
 .rare();
 /// A purge is durable, but the segments that it empties still exist.
-pub const PURGE_BEFORE_REMOVE: Point =
+pub(crate) const PURGE_BEFORE_REMOVE: Point =
     crash_point("wal.purge.before-remove", "log segments that are no longer needed").rare();
 /// A segment is removed, but its directory is not synced.
-pub const PURGE_BEFORE_DIR_SYNC: Point =
+pub(crate) const PURGE_BEFORE_DIR_SYNC: Point =
     crash_point("wal.purge.before-dir-sync", "a deleted log segment that may reappear").rare();
 /// A new segment is synced, but its directory is not: the file may vanish.
-pub const SEGMENT_BEFORE_DIR_SYNC: Point = crash_point(
+pub(crate) const SEGMENT_BEFORE_DIR_SYNC: Point = crash_point(
     "wal.segment.before-dir-sync",
     "a new log segment that may be lost with its entries",
 );
 /// A new segment exists and contains only its head.
-pub const SEGMENT_AFTER_DIR_SYNC: Point = crash_point("wal.segment.after-dir-sync", "an empty last segment");
+pub(crate) const SEGMENT_AFTER_DIR_SYNC: Point = crash_point("wal.segment.after-dir-sync", "an empty last segment");
 /// Recovery has found a torn batch and is about to remove it.
-pub const RECOVERY_BEFORE_REPAIR: Point = crash_point(
+pub(crate) const RECOVERY_BEFORE_REPAIR: Point = crash_point(
     "wal.recovery.before-repair",
     "a torn batch that the next recovery must check again",
 )
 .rare()
 .during_recovery();
 /// A snapshot's file is written but not synced.
-pub const SNAPSHOT_SAVE_BEFORE_SYNC: Point = crash_or_delay_point(
+pub(crate) const SNAPSHOT_SAVE_BEFORE_SYNC: Point = crash_or_delay_point(
     "snapshot.save.before-sync",
     "a temporary snapshot file that may be incomplete",
 );
 /// A snapshot's file is durable under its temporary name.
-pub const SNAPSHOT_SAVE_BEFORE_RENAME: Point = crash_point(
+pub(crate) const SNAPSHOT_SAVE_BEFORE_RENAME: Point = crash_point(
     "snapshot.save.before-rename",
     "a complete snapshot under its temporary name",
 );
 /// A snapshot has its final name, which is not durable yet.
-pub const SNAPSHOT_SAVE_BEFORE_DIR_SYNC: Point = crash_point(
+pub(crate) const SNAPSHOT_SAVE_BEFORE_DIR_SYNC: Point = crash_point(
     "snapshot.save.before-dir-sync",
     "a snapshot that may revert to its temporary name",
 );
 /// A snapshot is durable, but the previous one still exists.
-pub const SNAPSHOT_SAVE_BEFORE_REMOVE: Point = crash_point("snapshot.save.before-remove", "two snapshots");
+pub(crate) const SNAPSHOT_SAVE_BEFORE_REMOVE: Point = crash_point("snapshot.save.before-remove", "two snapshots");
 /// The state is frozen for a snapshot; entries are still applied meanwhile.
 pub const SNAPSHOT_BUILD_FROZEN: Point = crash_or_delay_point(
     "snapshot.build.frozen",
@@ -139,43 +139,43 @@ pub const SNAPSHOT_BUILD_FROZEN: Point = crash_or_delay_point(
 )
 .rare();
 /// A snapshot was received from the leader but is not saved.
-pub const SNAPSHOT_INSTALL_BEFORE_SAVE: Point =
+pub(crate) const SNAPSHOT_INSTALL_BEFORE_SAVE: Point =
     crash_or_delay_point("snapshot.install.before-save", "a member that still lags").rare();
 /// A snapshot from the leader is saved, but the log and the state are old.
-pub const SNAPSHOT_INSTALL_AFTER_SAVE: Point =
+pub(crate) const SNAPSHOT_INSTALL_AFTER_SAVE: Point =
     crash_or_delay_point("snapshot.install.after-save", "a snapshot that is ahead of the log").rare();
 /// A snapshot from the leader is installed, but the old log is not purged.
-pub const SNAPSHOT_INSTALL_BEFORE_PURGE: Point = crash_point(
+pub(crate) const SNAPSHOT_INSTALL_BEFORE_PURGE: Point = crash_point(
     "snapshot.install.before-purge",
     "a log that ends before the snapshot, or conflicts with it",
 )
 .rare();
 /// A commit point is known but not sent to the log's writer yet.
-pub const COMMIT_BEFORE_WRITE: Point = crash_point(
+pub(crate) const COMMIT_BEFORE_WRITE: Point = crash_point(
     "log.commit.before-write",
     "committed entries that this node has not recorded as committed",
 );
 /// An entry is committed but not applied.
-pub const APPLY_BEFORE: Point =
+pub(crate) const APPLY_BEFORE: Point =
     crash_or_delay_point("machine.apply.before", "committed entries that are not applied yet");
 /// An entry is applied, but its proposer has no response yet.
-pub const APPLY_BEFORE_REPLY: Point = crash_point(
+pub(crate) const APPLY_BEFORE_REPLY: Point = crash_point(
     "machine.apply.before-reply",
     "an applied write whose client gets no response",
 );
 /// A write is applied and its evidence is written, but its client has no response yet.
-pub const WRITE_BEFORE_REPLY: Point = crash_or_delay_point(
+pub(crate) const WRITE_BEFORE_REPLY: Point = crash_or_delay_point(
     "write.before-reply",
     "a recorded acknowledgment that no client received",
 );
 /// A follower is about to forward a write.
-pub const WRITE_BEFORE_FORWARD: Point =
+pub(crate) const WRITE_BEFORE_FORWARD: Point =
     crash_or_delay_point("write.before-forward", "a write that never reached the leader");
 /// A quorum has confirmed the leader, but the read has not begun.
-pub const READ_AFTER_CONFIRMATION: Point =
+pub(crate) const READ_AFTER_CONFIRMATION: Point =
     crash_or_delay_point("read.after-confirmation", "a confirmed read without a response");
 /// Another member's call is executed, but the response is not sent.
-pub const PEER_BEFORE_ANSWER: Point = crash_or_delay_point(
+pub(crate) const PEER_BEFORE_ANSWER: Point = crash_or_delay_point(
     "peer.before-answer",
     "a peer's request that was executed but gets no response",
 );
@@ -218,7 +218,7 @@ pub fn named(name: &str) -> Option<Point> {
 
 /// Maximum delay at a point. It is about the time between two heartbeats: long enough for another node to act, short
 /// enough not to depose a leader by itself.
-pub const LINGERS_MAX: Duration = Duration::from_millis(100);
+pub(crate) const LINGERS_MAX: Duration = Duration::from_millis(100);
 
 /// Passes a point where a node may crash.
 pub(crate) fn maybe_crash<E: Env>(env: &E, point: Point) {

@@ -3,6 +3,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "members in one process run in real time")]
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -441,7 +442,7 @@ fn restore_requires_complete_snapshot_and_empty_directory() {
         damaged[9_000] ^= 1;
         std::fs::write(&path, damaged).expect("is written");
         let refused = restore(&config).await.expect_err("a bit is wrong");
-        assert!(matches!(refused, RestoreError::Damaged { .. }), "{refused}");
+        assert_matches!(refused, RestoreError::Damaged { .. }, "{refused}");
         for cut in [bytes.len() - 32, bytes.len() - 1, 4096, 0] {
             std::fs::write(&path, &bytes[..cut]).expect("is written");
             let refused = restore(&config).await.expect_err("its end is missing");
@@ -456,9 +457,9 @@ fn restore_requires_complete_snapshot_and_empty_directory() {
         assert_eq!(made.keys, 50);
         assert_eq!(made.revision, group.nodes[0].with_state(Kv::revision));
         let refused = restore(&config).await.expect_err("there is one already");
-        assert!(matches!(refused, RestoreError::NotEmpty { .. }), "{refused}");
+        assert_matches!(refused, RestoreError::NotEmpty { .. }, "{refused}");
         config.name = "n2".to_owned();
         let refused = restore(&config).await.expect_err("no member is called so");
-        assert!(matches!(refused, RestoreError::NotAMember { .. }), "{refused}");
+        assert_matches!(refused, RestoreError::NotAMember { .. }, "{refused}");
     });
 }

@@ -2,6 +2,7 @@
 //! Method: a single member that is always the leader and applies at once; requests enter through the generated clients,
 //! whose transport is the router itself.
 
+use std::assert_matches;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -270,7 +271,7 @@ fn only_writes_are_proposed_and_only_linearizable_reads_wait() {
         let mut writes = success(vec![op(Op::RequestRange(get("k")))]);
         writes.failure = vec![op(Op::RequestPut(put("k", "v")))];
         kv.txn(writes).await.expect("txn");
-        assert!(matches!(single.requests()[..], [ConsensusRequest::Propose(..)]));
+        assert_matches!(single.requests()[..], [ConsensusRequest::Propose(..)]);
     });
 }
 

@@ -340,7 +340,7 @@ fn minority_reports_no_leader_and_ends_watches() {
             let requests = stream::repeat(()).then(|()| async {
                 TokioRuntime::sleep(Duration::from_millis(100)).await;
                 let request_union = Some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
-                Ok::<_, std::convert::Infallible>(WatchRequest { request_union })
+                Ok::<_, !>(WatchRequest { request_union })
             });
             let settings = WatchSettings {
                 requires_leader: true,

@@ -30,7 +30,7 @@ use crate::against_etcd::{Etcd, Single};
 
 /// A request of an administrator.
 #[derive(Clone, Copy, Debug)]
-pub enum Step {
+pub(crate) enum Step {
     AddUser(&'static str),
     DeleteUser(&'static str),
     ChangePassword(&'static str),
@@ -159,7 +159,7 @@ const RANGES: [(&str, &str); 12] = [
 ];
 
 /// The result of a request: its compared content, or code and message.
-pub type Ending = Result<String, (i32, String)>;
+pub(crate) type Ending = Result<String, (i32, String)>;
 
 /// A request for keys.
 #[derive(Clone, Copy, Debug)]
@@ -260,7 +260,7 @@ async fn auth_responses_match_etcd_for_every_user() {
 }
 
 /// The clients of a store, and the tokens that they received.
-pub struct Store<T> {
+pub(crate) struct Store<T> {
     auth: AuthClient<T>,
     kv: KvClient<T>,
     watch: WatchClient<T>,
@@ -274,7 +274,7 @@ where
     T::ResponseBody: HttpBody<Data = Bytes> + Send + 'static,
     <T::ResponseBody as HttpBody>::Error: Into<StdError> + Send,
 {
-    pub fn new(channel: T) -> Self {
+    pub(crate) fn new(channel: T) -> Self {
         Self {
             auth: AuthClient::new(channel.clone()),
             kv: KvClient::new(channel.clone()),
@@ -284,7 +284,7 @@ where
     }
 
     /// Creates a request with the token of a user, if there is one.
-    pub fn by<R>(&self, user: &str, request: R) -> Request<R> {
+    pub(crate) fn by<R>(&self, user: &str, request: R) -> Request<R> {
         let mut request = Request::new(request);
         if let Some(token) = self.tokens.get(user) {
             let token = token.parse().expect("a token is ASCII");
@@ -293,7 +293,7 @@ where
         request
     }
 
-    pub async fn administer(&mut self, user: &str, step: Step) -> Ending {
+    pub(crate) async fn administer(&mut self, user: &str, step: Step) -> Ending {
         let text = str::to_owned;
         macro_rules! ask {
             ($method:ident, $request:expr, $shown:expr) => {{
@@ -407,7 +407,7 @@ where
         }
     }
 
-    pub async fn put_with(&mut self, user: &str, key: &'static str, lease: i64) -> Ending {
+    pub(crate) async fn put_with(&mut self, user: &str, key: &'static str, lease: i64) -> Ending {
         let put = pb::PutRequest {
             key: key.into(),
             lease,
@@ -416,7 +416,7 @@ where
         ending(self.kv.put(self.by(user, put)).await.map(drop))
     }
 
-    pub async fn compact(&mut self, user: &str, revision: i64) -> Ending {
+    pub(crate) async fn compact(&mut self, user: &str, revision: i64) -> Ending {
         let request = pb::CompactionRequest {
             revision,
             physical: false,
@@ -501,14 +501,14 @@ where
 }
 
 /// Returns the compared part of an answer.
-pub fn ending<R: Shown>(answer: Result<R, tonic::Status>) -> Ending {
+pub(crate) fn ending<R: Shown>(answer: Result<R, tonic::Status>) -> Ending {
     answer
         .map(Shown::shown)
         .map_err(|status| (status.code() as i32, status.message().to_owned()))
 }
 
 /// The compared part of an answer.
-pub trait Shown {
+pub(crate) trait Shown {
     fn shown(self) -> String;
 }
 

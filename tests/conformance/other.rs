@@ -7,11 +7,11 @@ use tokio::sync::{Mutex, Semaphore, mpsc};
 use tribunal_env::{CallError, PeerStream};
 
 /// Message of intentional panics, which tells them from errors of the suite.
-pub const ON_PURPOSE: &str = "a handler that panics on purpose";
+pub(crate) const ON_PURPOSE: &str = "a handler that panics on purpose";
 
 /// State that the other member shares with the test: it reports its actions, and waits at a gate.
 #[derive(Clone)]
-pub struct Script {
+pub(crate) struct Script {
     said: mpsc::UnboundedSender<Bytes>,
     heard: Arc<Mutex<mpsc::UnboundedReceiver<Bytes>>>,
     gate: Arc<Semaphore>,
@@ -30,17 +30,17 @@ impl Default for Script {
 
 impl Script {
     /// Lets one call pass the gate.
-    pub fn open_gate(&self) {
+    pub(crate) fn open_gate(&self) {
         self.gate.add_permits(1);
     }
 
     /// Returns the next report of the other member.
-    pub async fn hear(&self) -> Bytes {
+    pub(crate) async fn hear(&self) -> Bytes {
         self.heard.lock().await.recv().await.expect("the script says it")
     }
 
     /// Returns all reports that were not received yet.
-    pub async fn unheard(&self) -> Vec<Bytes> {
+    pub(crate) async fn unheard(&self) -> Vec<Bytes> {
         let mut heard = self.heard.lock().await;
         std::iter::from_fn(|| heard.try_recv().ok()).collect()
     }
@@ -55,7 +55,7 @@ impl Script {
     }
 
     /// Handles a call.
-    pub async fn answer(self, method: String, body: Bytes) -> Result<Bytes, CallError> {
+    pub(crate) async fn answer(self, method: String, body: Bytes) -> Result<Bytes, CallError> {
         match method.as_str() {
             "echo" => Ok(body),
             "say" => {
@@ -76,7 +76,7 @@ impl Script {
     }
 
     /// Handles a stream.
-    pub async fn converse(self, method: String, mut stream: impl PeerStream) {
+    pub(crate) async fn converse(self, method: String, mut stream: impl PeerStream) {
         match method.as_str() {
             "echo" => {
                 while let Ok(Some(message)) = stream.receive().await {
@@ -108,4 +108,4 @@ impl Script {
 }
 
 /// Number of messages in a burst: more than any window holds.
-pub const BURST: u32 = 1000;
+pub(crate) const BURST: u32 = 1000;

@@ -22,13 +22,13 @@ use crate::conformance::other::Script;
 use crate::conformance::world::{BOUND, DOWN, HERE, THERE, World};
 
 /// A process whose unsynced writes survive in the system's cache.
-pub struct Real(Process);
+pub(crate) struct Real(Process);
 
 /// A process whose unsynced writes are lost with it.
-pub struct Volatile(Process);
+pub(crate) struct Volatile(Process);
 
 /// The member under test through all its incarnations, and the member that answers it.
-pub struct Process {
+pub(crate) struct Process {
     disk: DiskKind,
     folder: TempDir,
     env: Mutex<RealEnv>,

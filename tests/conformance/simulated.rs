@@ -13,7 +13,7 @@ use crate::conformance::other::{ON_PURPOSE, Script};
 use crate::conformance::world::{DOWN, HERE, THERE, World};
 
 /// The simulated world with a single seed; the simulator's own tests compare seeds.
-pub struct Simulated {
+pub(crate) struct Simulated {
     world: SimWorld,
     script: Script,
     /// True if the next incarnation of the other member serves streams.

@@ -3,6 +3,7 @@
 //! The most important difference is between *refused*, which guarantees
 //! that nothing was executed, and *no answer*, which guarantees nothing.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -92,10 +93,7 @@ fn a_call_that_is_refused_was_not_executed<W: World>() {
             (DOWN, "say"),
         ] {
             let refused = call(world, to, method, b"executed").await;
-            assert!(
-                matches!(refused, Err(CallError::Refused(_))),
-                "{method} of {to}: {refused:?}"
-            );
+            assert_matches!(refused, Err(CallError::Refused(_)), "{method} of {to}: {refused:?}");
         }
         assert!(world.script().unheard().await.is_empty());
         let Err(CallError::Refused(why)) = call(world, THERE, "refuse", b"").await else {
@@ -108,12 +106,9 @@ fn a_call_that_is_refused_was_not_executed<W: World>() {
 fn a_failed_call_is_indeterminate<W: World>() {
     W::run(async |world| {
         let failed = call(world, THERE, "fail", b"").await;
-        assert!(
-            matches!(&failed, Err(CallError::TimedOut(why)) if why.contains("half done")),
-            "{failed:?}"
-        );
+        assert_matches!(&failed, Err(CallError::TimedOut(why)) if why.contains("half done"));
         let panicked = call(world, THERE, "panic", b"").await;
-        assert!(matches!(panicked, Err(CallError::TimedOut(_))), "{panicked:?}");
+        assert_matches!(panicked, Err(CallError::TimedOut(_)));
         assert_eq!(call(world, THERE, "echo", b"x").await.expect("it goes on"), "x");
     });
 }
@@ -125,7 +120,7 @@ fn unanswered_call_times_out_and_executes_once<W: World>() {
         let env = world.here();
         let began = tribunal_env::Clock::monotonic(env.clock());
         let given_up = env.transport().call(THERE, "wait", Bytes::new(), PATIENCE).await;
-        assert!(matches!(given_up, Err(CallError::TimedOut(_))), "{given_up:?}");
+        assert_matches!(given_up, Err(CallError::TimedOut(_)));
         let waited = tribunal_env::Clock::monotonic(env.clock()) - began;
         assert!(waited >= PATIENCE, "given up after {waited:?}");
         assert_eq!(world.script().hear().await, "began");
@@ -152,7 +147,7 @@ fn a_call_to_a_member_that_dies_is_indeterminate<W: World>() {
         let Ok(answer) = answer.await else {
             panic!("the task of the call failed")
         };
-        assert!(matches!(answer, Err(CallError::TimedOut(_))), "{answer:?}");
+        assert_matches!(answer, Err(CallError::TimedOut(_)));
         assert!(
             world.script().unheard().await.is_empty(),
             "nothing of it runs after its death"
@@ -243,10 +238,7 @@ fn stream_breaks_in_both_directions<W: World>() {
         assert_eq!(world.script().hear().await, "began");
         world.kill_there();
         let broken = stream.receive().await;
-        assert!(
-            matches!(broken, Err(CallError::TimedOut(_))),
-            "no good order: {broken:?}"
-        );
+        assert_matches!(broken, Err(CallError::TimedOut(_)), "no good order: {broken:?}");
         // Messages sent after the break are lost, which the sender learns at once or soon.
         for attempt in 0.. {
             match stream.send(Bytes::from_static(b"x")).await {
@@ -265,7 +257,7 @@ fn stream_without_server_is_refused<W: World>() {
         let env = world.here();
         for to in [DOWN, UNKNOWN] {
             let refused = env.transport().stream(to, "echo").await.err();
-            assert!(matches!(refused, Some(CallError::Refused(_))), "of {to}: {refused:?}");
+            assert_matches!(refused, Some(CallError::Refused(_)), "of {to}: {refused:?}");
         }
         world.kill_there();
         world.start_there(false).await;

@@ -8,22 +8,22 @@ use tribunal_history::{Evidence, MemberId};
 use crate::conformance::other::Script;
 
 /// Time limit of every wait, far more than anything here takes on a busy machine; in simulation it costs nothing.
-pub const BOUND: Duration = Duration::from_secs(30);
+pub(crate) const BOUND: Duration = Duration::from_secs(30);
 
 /// The member under test, which has a disk, a clock and links.
-pub const HERE: MemberId = MemberId(1);
+pub(crate) const HERE: MemberId = MemberId(1);
 
 /// The member that answers it; see [`crate::conformance::other`].
-pub const THERE: MemberId = MemberId(2);
+pub(crate) const THERE: MemberId = MemberId(2);
 
 /// A known member whose process does not run.
-pub const DOWN: MemberId = MemberId(3);
+pub(crate) const DOWN: MemberId = MemberId(3);
 
 /// An unknown member.
-pub const UNKNOWN: MemberId = MemberId(99);
+pub(crate) const UNKNOWN: MemberId = MemberId(99);
 
 /// A world with two running members.
-pub trait World: Sized {
+pub(crate) trait World: Sized {
     /// The environment of a member.
     type Env: Env;
 

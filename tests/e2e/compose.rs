@@ -13,7 +13,7 @@ fn scenario(engine: &str, name: &str) {
     sandbox.arg(engine).arg(root.join("tests/e2e/compose/scenarios.sh"));
     let output = sandbox.args([engine, name]).env("TRIBUNAL", program()).output();
     let output = output.expect("bash runs");
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
     match output.status.code() {
         Some(0) => print!("{text}"),
         Some(125) => skip(text.trim()),

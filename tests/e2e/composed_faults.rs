@@ -44,7 +44,7 @@ impl Run {
         let mut command = Command::new(crate::support::program());
         let output = command.args(words.split(' ')).current_dir(directory.path()).output();
         let output = output.expect("the binary runs");
-        let output = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let output = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
         let run = directory.path().join("runs/run/latest");
         let report = Report::load(&run.join("report.json")).unwrap_or_else(|_| panic!("{output}"));
         let events = jsonl::read(&run.join("history.jsonl.gz")).expect("a history");

@@ -16,7 +16,7 @@ fn tribunal(directory: &TempDir, words: &str) -> (i32, String) {
         .current_dir(directory)
         .output()
         .expect("it runs");
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
     (output.status.code().expect("it exited"), text)
 }
 

@@ -89,7 +89,7 @@ fn scenario(name: &str) {
     }
     let mut script = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/images/scenarios.sh"));
     let output = script.arg(name).env("TRIBUNAL", program()).output().expect("bash runs");
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
     assert!(output.status.success(), "{text}");
 }
 

@@ -1,6 +1,7 @@
 //! The lifecycle of a system file, its roles and the routing of its clients, with the store in `roles/`.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -44,7 +45,7 @@ impl Store {
             .current_dir(self.0.path())
             .output();
         let output = output.expect("the binary runs");
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
         (output.status.code(), text)
     }
 
@@ -62,7 +63,7 @@ fn lifecycle_commands_run_once_and_faults_skip_exempt_role() {
     let Some(store) = Store::new(&[]) else { return };
     let (code, output) = store.run("", "--nemesis kill --time-limit 8s");
     // The toy never changes its leader, which may count as insufficient coverage.
-    assert!(matches!(code, Some(0 | 3)), "{output}");
+    assert_matches!(code, Some(0 | 3), "{output}");
     let report = store.report();
     assert!(report.findings.is_empty(), "{output}");
     assert_eq!(report.leaders.first().map(|leader| leader.node), Some(NodeId(2)));

@@ -1,6 +1,7 @@
 //! The walk between majorities, and the failover that a system file promises. `tests/scripts/full/62-search` has the rarer bugs.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::process::Command;
@@ -55,7 +56,7 @@ fn shrink_cuts_a_long_walk_to_its_budget() {
         .current_dir(dir.path())
         .output();
     let output = output.expect("the binary runs");
-    assert!(matches!(output.status.code(), Some(0 | 2)), "{output:?}");
+    assert_matches!(output.status.code(), Some(0 | 2), "{output:?}");
     for entry in fs::read_dir(dir.path().join("runs/shrink")).expect("tries") {
         let schedule = Schedule::load(&entry.expect("an entry").path().join("schedule.json"));
         assert!(

@@ -69,7 +69,7 @@ impl SlowStart {
     /// Checks that the command ends with an error about the port of `server`, and has sent nothing there.
     fn assert_spares(self, server: &TcpListener) {
         let output = self.tribunal.wait_with_output().unwrap();
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
         let error = format!("{}: another program on this machine", server.local_addr().unwrap());
         assert!(text.contains(&error), "{text}");
         assert_eq!(output.status.code(), Some(4), "{text}");

@@ -6,6 +6,7 @@
     reason = "a command that waits for ever is noticed by the machine's clock"
 )]
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Read as _;
@@ -305,7 +306,7 @@ fn results_are_owner_only_except_in_ci() {
     let check = |runs: &str, ci: &str| {
         let words = ["check", "run", "--no-sensitivity", "--runs-dir", runs];
         let judged = tribunal_with(place.path(), &words, |command| command.env("CI", ci));
-        assert!(matches!(judged.code, Some(0 | 1)), "{}", judged.said);
+        assert_matches!(judged.code, Some(0 | 1), "{}", judged.said);
         readers(&format!("{runs}/check/latest"), "report.html")
     };
     assert_eq!(check("mine", ""), (0, 0));

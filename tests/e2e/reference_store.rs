@@ -62,7 +62,7 @@ pub(crate) fn tribunal(dir: &Path, code: i32, arguments: &str) -> String {
         .current_dir(dir)
         .output()
         .expect("the binary runs");
-    let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    let [out, err] = [output.stdout, output.stderr].map(String::from_utf8_lossy_owned);
     assert_eq!(output.status.code(), Some(code), "{out}\n{err}");
     out
 }

@@ -48,7 +48,7 @@ impl Project {
             .output()
             .unwrap();
 
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
         assert!(!text.contains(PASSWORD), "{words}: {text}");
         assert_no_password(self.0.path());
         (output.status.code().unwrap(), text)

@@ -1,6 +1,7 @@
 //! A mistake in a system file is a setup error, and a bug in a store whose client works is a violation.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
+use std::assert_matches;
 use std::fs;
 use std::process::Command;
 
@@ -44,7 +45,7 @@ fn assert_setup_error(command: &str, edit: (&str, &str), code: i32, words: &str)
             .current_dir(&dir)
             .output()
             .expect("it runs");
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
         let is_late = ["timed out", "in time"].iter().any(|late| text.contains(late)) && !text.contains(words);
         if !is_late && !text.contains("not ready within") && !text.contains("does not start") {
             assert!(
@@ -127,10 +128,8 @@ fn faults_end_once_a_majority_has_crashed() {
     let run = "run --system store.toml --nemesis kill --nemesis-interval 4s --time-limit 1h --seed 1 --no-sensitivity";
     let out = tribunal(dir.path(), 1, run);
     let violated = Vec::from_iter(out.lines().filter(|line| line.trim_start().starts_with("violated")));
-    assert!(
-        matches!(violated[..], [only] if only.contains("No node crashes")),
-        "{out}"
-    );
+    assert_matches!(violated[..], [only] if only.contains("No node crashes"),
+        "{out}");
 }
 
 #[test]

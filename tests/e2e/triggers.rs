@@ -48,7 +48,7 @@ fn tribunal(directory: &Path, arguments: &[&str]) -> (i32, String) {
         .current_dir(directory)
         .output()
         .expect("it runs");
-    let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    let text = [output.stdout, output.stderr].map(String::from_utf8_lossy_owned);
     (output.status.code().expect("an exit code"), text.concat())
 }
 

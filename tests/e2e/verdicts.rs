@@ -75,7 +75,7 @@ impl Store {
 
 fn output(command: &mut Command, directory: &Path) -> (i32, String) {
     let output = command.current_dir(directory).output().expect("it runs");
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
     (output.status.code().expect("an exit code"), text)
 }
 

@@ -1,5 +1,6 @@
 //! Child processes: signals to them are confirmed, and none outlives its parent.
 
+use std::assert_matches;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -65,8 +66,9 @@ fn detects_stopped_and_killed_children() {
     child.signal(Signal::SIGKILL).expect("sent");
     assert_eq!(wait_for_exit(&mut child).signal(), Some(9));
     assert!(!process.is_current(), "its pid is free");
-    assert!(
-        matches!(child.signal(Signal::SIGKILL), Err(WorldError::Signal { .. })),
+    assert_matches!(
+        child.signal(Signal::SIGKILL),
+        Err(WorldError::Signal { .. }),
         "a reaped pid is not ours"
     );
 }

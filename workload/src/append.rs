@@ -346,6 +346,7 @@ fn parse_elements(value: &str) -> Vec<Value> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::collections::BTreeSet;
 
     use tribunal_env::{Purpose, Stream, seeded};
@@ -415,10 +416,8 @@ mod tests {
         let [put_op] = second.success.as_slice() else {
             panic!("one put")
         };
-        assert!(
-            matches!(&put_op.request, Some(Request::RequestPut(put)) if put.value == "3 5 9"),
-            "{put_op:?}"
-        );
+        assert_matches!(&put_op.request, Some(Request::RequestPut(put)) if put.value == "3 5 9",
+            "{put_op:?}");
         assert_eq!(second.failure.len(), 2);
 
         let done = generator.proceed(&op, &[first, put()]);
@@ -460,7 +459,7 @@ mod tests {
     fn read_only_transaction_takes_one_request() {
         let generator = generator();
         let op = generator.read("k3");
-        assert!(matches!(&op.call, Call::Range(range) if range.key == "/append/k3"));
+        assert_matches!(&op.call, Call::Range(range) if range.key == "/append/k3");
         let answer = Response::Range(pb::RangeResponse {
             kvs: vec![kv("/append/k3", "7 007 x", 2)],
             ..pb::RangeResponse::default()

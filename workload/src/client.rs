@@ -12,6 +12,7 @@ use crate::watch::{WatchRequests, WatchResult};
 
 /// A request of etcd's v3 API, or a message to a client that runs as a process of its own.
 #[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
 pub enum Call {
     /// Reads keys.
     Range(pb::RangeRequest),
@@ -27,6 +28,7 @@ pub enum Call {
 
 /// The response to a [`Call`], of the same kind.
 #[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
 pub enum Response {
     /// The response to a range.
     Range(pb::RangeResponse),

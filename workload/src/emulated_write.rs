@@ -61,6 +61,8 @@ pub(crate) fn proceed(key: &str, value: i64, responses: &[Response]) -> Result<N
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn after(responses: &[Body]) -> Next {
@@ -78,7 +80,7 @@ mod tests {
         let found = || Body::of_type("read_ok").with("value", 5);
         let attempt = |current| Next::Ask(Call::Message(request("k", current, 7)), Access::Write);
 
-        assert!(matches!(after(&[conflict()]), Next::Ask(_, Access::Read)));
+        assert_matches!(after(&[conflict()]), Next::Ask(_, Access::Read));
         assert_eq!(after(&[conflict(), found()]), attempt(Some(5)));
         assert_eq!(
             after(&[conflict(), error(ErrorCode::KEY_DOES_NOT_EXIST)]),
@@ -88,14 +90,11 @@ mod tests {
             after(&[conflict(), found(), Body::of_type("cas_ok")]),
             Next::Done(Value::Null)
         );
-        assert!(matches!(after(&[conflict(), found(), conflict()]), Next::Failed(_)));
+        assert_matches!(after(&[conflict(), found(), conflict()]), Next::Failed(_));
     }
 
     #[test]
     fn rejection_fails_the_write_at_once() {
-        assert!(matches!(
-            after(&[error(ErrorCode::TEMPORARILY_UNAVAILABLE)]),
-            Next::Failed(_)
-        ));
+        assert_matches!(after(&[error(ErrorCode::TEMPORARILY_UNAVAILABLE)]), Next::Failed(_));
     }
 }

@@ -225,6 +225,7 @@ named_enum! {
     /// The built-in workloads.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     #[non_exhaustive]
+    #[doc(hidden)]
     pub enum Workload: &'static str {
         /// Independent registers: read, write, compare-and-set.
         Register = "register" => "reads, writes and compare-and-sets of unique values on independent keys",
@@ -255,12 +256,12 @@ named_enum! {
         UniqueIds = "unique-ids" => "generates IDs, which must be unique (needs a system file)",
         /// Bank accounts with a constant total.
         Bank = "bank" => "transfers money between accounts and checks that the total is constant (needs a system file)",
+        /// Transactions over registers. Unlike those of `Append`, they overwrite values without reading them.
+        RwRegister = "rw-register" => "transactions that write and read registers",
         /// Logs with offsets and consumer groups.
         Log = "log" => "appends to logs, and reads them from an offset or as a consumer group (needs a system file)",
         /// Objects that a listing must show.
         Listing = "listing" => "creates and deletes objects, and lists them after each change (needs a system file)",
-        /// Transactions over registers. Unlike those of `Append`, they overwrite values without reading them.
-        RwRegister = "rw-register" => "transactions that write and read registers",
     }
 }
 
@@ -296,6 +297,7 @@ impl Workload {
 /// The error for an unknown workload name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", tribunal_history::names::UnknownName::new("workload", .name, Workload::ALL.map(Workload::name)))]
+#[doc(hidden)]
 pub struct ParseWorkload {
     name: String,
 }

@@ -31,7 +31,7 @@ use crate::recorder::Completion;
 
 /// The TTL of a lease, in seconds: short enough that a pause can outlast it many times in a run, and longer than an
 /// election with etcd's timeouts.
-pub const TTL_SECONDS: i64 = 2;
+pub(crate) const TTL_SECONDS: i64 = 2;
 
 /// Number of leases that a client renews at a time. At the usual rate of four operations per client in a quarter of a
 /// second each of them is renewed every half a second.

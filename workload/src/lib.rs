@@ -52,23 +52,27 @@ mod write_kind;
 
 #[doc(hidden)]
 pub use append::{Append, AppendSettings};
-pub use classify::{Access, classify};
+pub use classify::Access;
+#[doc(hidden)]
+pub use classify::classify;
 pub use client::{Call, Client, Failure, Response, Service, ServiceResponse};
 pub use custom::{Draw, MessageWorkload, Request};
 #[doc(hidden)]
 pub use drive::{ClientReport, NodeProgress, NodeReads, final_reads, liveness, progress_property, work};
-pub use generator::{BadReply, ClientIndex, Generator, Next, Op, ParseWorkload, Workload};
+pub use generator::{BadReply, ClientIndex, Generator, Next, Op};
+#[doc(hidden)]
+pub use generator::{ParseWorkload, Workload};
 #[doc(hidden)]
 pub use kubernetes::Kubernetes;
 #[doc(hidden)]
 pub use lease::Leases;
 #[doc(hidden)]
 pub use lie::{FaultyClient, Lie};
-#[doc(hidden)]
-pub use lock::Locks;
+pub(crate) use lock::Locks;
 #[doc(hidden)]
 pub use messages::{Function, MessageSettings, Messages};
 pub use recorder::{Completion, Recorder, Reply};
+#[doc(hidden)]
 pub use register::{Mix, Register, RegisterSettings};
 #[doc(hidden)]
 pub use requests::Requests;

@@ -62,7 +62,7 @@ enum LockStep {
 
 /// The generator of one client.
 #[derive(Clone, Debug)]
-pub struct Locks {
+pub(crate) struct Locks {
     values: UniqueValues,
     /// Number of locks in the run.
     locks: u32,
@@ -75,7 +75,7 @@ pub struct Locks {
 
 impl Locks {
     /// Creates the generator of one client.
-    pub fn new(lane: ClientIndex) -> Self {
+    pub(crate) fn new(lane: ClientIndex) -> Self {
         Self {
             values: UniqueValues::new(lane),
             locks: (lane.count / CLIENTS_PER_LOCK).max(1),
@@ -300,8 +300,10 @@ mod tests {
         }
         assert!(
             functions
-                .chunks_exact(5)
-                .all(|round| round == ["grant", "lock", "look", "change", "unlock"])
+                .as_chunks::<5>()
+                .0
+                .iter()
+                .all(|round| *round == ["grant", "lock", "look", "change", "unlock"])
         );
         assert!(changes[0] > 10 && changes[1] > changes[0], "{changes:?}");
     }

@@ -220,7 +220,7 @@ impl Messages {
 
     /// Sets the share of the operations that read, from 0 to 1. For a queue, those are the ones that take a value.
     #[must_use]
-    pub fn with_read_share(self, read_share: Option<f64>) -> Self {
+    pub(crate) fn with_read_share(self, read_share: Option<f64>) -> Self {
         Self { read_share, ..self }
     }
 

@@ -350,6 +350,7 @@ const LENGTHS: u64 = 8;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::collections::BTreeSet;
 
     use proptest::prelude::*;
@@ -434,7 +435,7 @@ mod tests {
         let write = register.write("k3");
         assert_eq!(write.input, Value::map([("key", "k3".into()), ("value", 1.into())]));
         assert_eq!((write.function, write.access), ("write", Access::Write));
-        assert!(matches!(&write.call, Call::Put(put) if put.value == "1"), "{write:?}");
+        assert_matches!(&write.call, Call::Put(put) if put.value == "1", "{write:?}");
     }
 
     #[test]
@@ -449,8 +450,8 @@ mod tests {
         let compare = &request.compare[0];
         assert_eq!(compare.target(), pb::compare::CompareTarget::Value);
         assert_eq!(compare.target_union, Some(TargetUnion::Value("41".into())));
-        assert!(matches!(request.success[0].request, Some(Request::RequestPut(_))));
-        assert!(matches!(request.failure[0].request, Some(Request::RequestRange(_))));
+        assert_matches!(request.success[0].request, Some(Request::RequestPut(_)));
+        assert_matches!(request.failure[0].request, Some(Request::RequestRange(_)));
 
         let (_, op) = swap_after(Value::Null);
         assert_eq!(op.input.get("expect"), Some(&Value::Null));

@@ -199,7 +199,6 @@ impl Fake {
             }),
             Call::Range(range) => Ok(Response::Range(self.range(&range.key))),
             Call::Put(put) => Ok(Response::Put(self.put(&put))),
-            Call::DeleteRange(_) | Call::Message(_) => panic!("no register asks for that"),
             Call::Txn(txn) => {
                 use pb::compare::TargetUnion;
                 use pb::request_op::Request;
@@ -223,6 +222,7 @@ impl Fake {
                     responses: vec![pb::ResponseOp { response: Some(part) }],
                 }))
             }
+            _ => panic!("no register asks for that"),
         }
     }
 }

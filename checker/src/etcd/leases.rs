@@ -36,7 +36,7 @@ pub const SPECIFICATION: &str = "lease";
 pub const SUMMARY: &str = "a lease stays alive while it is renewed, and expires afterward";
 
 /// Maximum delay of a lease's end if no one renews it, and no leader or node starts meanwhile.
-pub const ENDS_WITHIN_NS: u64 = 15_000_000_000;
+pub(crate) const ENDS_WITHIN_NS: u64 = 15_000_000_000;
 
 /// A new leader is recorded at most this long after it began to lead, since leaders are found by polling.
 const NOTED_WITHIN_NS: u64 = 5_000_000_000;

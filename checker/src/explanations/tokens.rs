@@ -13,7 +13,7 @@ use crate::spec::erased::{Entry, Op, Ret};
 use crate::spec::{Class, Erased, Spec};
 
 /// The tokens that strings can consist of, with the operations that write or append them.
-pub struct StringTokens<'a>(BTreeMap<String, TokenWriters<'a>>);
+pub(crate) struct StringTokens<'a>(BTreeMap<String, TokenWriters<'a>>);
 
 /// An operation that replaces the string by a token, and one that appends the token.
 #[derive(Default)]
@@ -25,7 +25,7 @@ struct TokenWriters<'a> {
 impl<'a> StringTokens<'a> {
     /// Returns none if one token is a prefix of another, or if any operation is neither a read nor a change of a
     /// string.
-    pub fn from_entries(entries: impl IntoIterator<Item = &'a Entry>) -> Option<Self> {
+    pub(crate) fn from_entries(entries: impl IntoIterator<Item = &'a Entry>) -> Option<Self> {
         let mut tokens: BTreeMap<String, TokenWriters<'a>> = BTreeMap::new();
         for entry in entries {
             let class = entry.class();
@@ -53,13 +53,13 @@ impl<'a> StringTokens<'a> {
     }
 
     /// Returns the tokens that are never written, only appended: the string that they are appended to stays.
-    pub fn append_only_tokens(&self) -> Vec<String> {
+    pub(crate) fn append_only_tokens(&self) -> Vec<String> {
         let added = self.0.iter().filter(|(_, makers)| makers.writes.is_none());
         added.map(|(token, _)| token.clone()).collect()
     }
 
     /// Splits a string into its tokens, in order, and the rest that is not a token.
-    pub fn split<'t>(&self, text: &'t str) -> (Vec<&'t str>, &'t str) {
+    pub(crate) fn split<'t>(&self, text: &'t str) -> (Vec<&'t str>, &'t str) {
         let mut tokens = Vec::new();
         let mut rest = text;
         while let Some((token, _)) = self.first_token(rest, tokens.is_empty()) {
@@ -81,7 +81,7 @@ impl<'a> StringTokens<'a> {
     }
 
     /// Returns the entries without these tokens. A read that does not consist of tokens is dropped as well.
-    pub fn entries_without_tokens(&self, entries: &[Entry], dropped: &BTreeSet<&str>) -> Vec<Entry> {
+    pub(crate) fn entries_without_tokens(&self, entries: &[Entry], dropped: &BTreeSet<&str>) -> Vec<Entry> {
         let left = entries.iter().filter_map(|entry| match entry.class() {
             Class::Grow(Value::Text(token)) if dropped.contains(token.as_str()) => None,
             Class::Read(Some(Value::Text(text))) => {
@@ -121,7 +121,7 @@ fn writes_empty_string(op: &Op, class: &Class) -> bool {
 }
 
 /// Returns whether the operation is a read or a change of a string.
-pub fn is_string_operation(class: &Class) -> bool {
+pub(crate) fn is_string_operation(class: &Class) -> bool {
     match class {
         Class::Read(Some(value)) | Class::Write(value) => matches!(value, Value::Text(_) | Value::Null),
         Class::Grow(value) => matches!(value, Value::Text(_)),

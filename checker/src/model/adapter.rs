@@ -30,7 +30,7 @@ pub(super) struct SharedModel<M> {
 }
 
 impl<M> SharedModel<M> {
-    pub fn new(model: M) -> Arc<Self> {
+    pub(crate) fn new(model: M) -> Arc<Self> {
         let reads_are_unsafe = AtomicBool::new(false);
         Arc::new(Self {
             model,
@@ -50,7 +50,7 @@ pub(super) struct ModelOperation<M: Model> {
 
 impl<M: Model> ModelOperation<M> {
     /// Creates a step that is neither partitioned nor declared a read.
-    pub fn new(shared: &Arc<SharedModel<M>>, op: M::Op) -> Self {
+    pub(crate) fn new(shared: &Arc<SharedModel<M>>, op: M::Op) -> Self {
         let shared = Arc::clone(shared);
         Self {
             shared,
@@ -71,7 +71,7 @@ pub(super) struct PossibleStates<M: Model> {
 }
 
 impl<M: Model> PossibleStates<M> {
-    pub fn from_initial_state(shared: &Arc<SharedModel<M>>) -> Self {
+    pub(crate) fn from_initial_state(shared: &Arc<SharedModel<M>>) -> Self {
         Self {
             shared: Some(Arc::clone(shared)),
             all: vec![shared.model.initial()],
@@ -112,26 +112,26 @@ impl<M: Model> PossibleStates<M> {
     }
 
     /// Returns `recorded` if the model allows it here, otherwise a result that it allows, if there is one.
-    pub fn expected_result(&self, step: &ModelOperation<M>, recorded: &M::Ret) -> Option<M::Ret> {
+    pub(crate) fn expected_result(&self, step: &ModelOperation<M>, recorded: &M::Ret) -> Option<M::Ret> {
         let results = self.outcomes(step, Some(recorded)).into_iter().map(|(_, ret)| ret);
         results.find_or_first(|ret| ret == recorded)
     }
 
     /// Takes a step with a known or unknown result. Returns false, and changes nothing, if the model does not allow it.
-    pub fn try_step(&mut self, step: &ModelOperation<M>, ret: Option<&M::Ret>) -> bool {
+    pub(crate) fn try_step(&mut self, step: &ModelOperation<M>, ret: Option<&M::Ret>) -> bool {
         let outcomes = self.outcomes(step, ret);
         self.advance(step, outcomes, ret)
     }
 
     /// Takes a step, and returns one of its results; none if it is impossible here.
-    pub fn step_with_any_result(&mut self, step: &ModelOperation<M>) -> Option<M::Ret> {
+    pub(crate) fn step_with_any_result(&mut self, step: &ModelOperation<M>) -> Option<M::Ret> {
         let outcomes = self.outcomes(step, None);
         let ret = outcomes.first().map(|(_, ret)| ret.clone());
         self.advance(step, outcomes, None);
         ret
     }
 
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let describe = |state| Some(self.shared.as_ref()?.model.describe_state(state));
         join_with_or(self.all.iter().filter_map(describe))
     }
@@ -194,7 +194,7 @@ pub(super) struct ModelReader<'a, M: Model> {
 
 impl<'a, M: Model> ModelReader<'a, M> {
     /// Runs `check`. If its result relied on [`Model::is_read`] and that turned out not to hold, runs it again without.
-    pub fn run_check_with_fallback<T>(
+    pub(crate) fn run_check_with_fallback<T>(
         model: &M,
         history: &'a History<M::Op, M::Ret>,
         check: impl Fn(&Self) -> T,

@@ -15,7 +15,7 @@ use super::{Broken, Invariant, Scene, format_holders, format_voters, holds_durab
 
 /// The invariant that an acknowledged write is durable on a quorum.
 #[derive(Default)]
-pub struct AcknowledgedOnQuorum {
+pub(crate) struct AcknowledgedOnQuorum {
     /// The configurations that committed entries, each with the first of these entries.
     committed_by: Vec<(LogIndex, Configuration)>,
 }

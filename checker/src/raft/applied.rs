@@ -15,7 +15,7 @@ use super::{Broken, Invariant, Scene, Scope};
 
 /// The invariant that all nodes apply the same entries to the same effect.
 #[derive(Default)]
-pub struct AppliedEntriesAgree {
+pub(crate) struct AppliedEntriesAgree {
     /// The applied entries by index.
     applied: BTreeMap<LogIndex, AppliedEntry>,
     digests: BTreeMap<LogIndex, (u128, NodeId)>,

@@ -7,7 +7,7 @@ use tribunal_history::{LogIndex, MemberId};
 use super::{Location, LogReader, View};
 
 /// Draws the members of a configuration, and every other node that has reported an event.
-pub fn capture_cluster_state(
+pub(crate) fn capture_cluster_state(
     view: &View,
     logs: &mut dyn LogReader,
     configuration: Option<&Configuration>,
@@ -101,7 +101,7 @@ pub(super) fn member_status(configuration: Option<&Configuration>, member: Membe
 }
 
 /// Returns the first digits of a chain, which are enough to tell two apart.
-pub fn abbreviate_chain_hash(chain: Chain) -> String {
+pub(crate) fn abbreviate_chain_hash(chain: Chain) -> String {
     let text = format!("{:032x}", chain.0);
     text[..8].to_owned()
 }

@@ -13,7 +13,7 @@ use super::{Broken, Invariant, Scene, format_holders, format_voters, holds_durab
 
 /// The invariant that a committed entry is durable on a quorum.
 #[derive(Default)]
-pub struct CommittedOnQuorum;
+pub(crate) struct CommittedOnQuorum;
 
 impl Invariant for CommittedOnQuorum {
     const ID: &'static str = "committed-on-quorum";

@@ -13,7 +13,7 @@ use super::{Broken, Invariant, Scene};
 
 /// The invariant that an operation is committed at most once.
 #[derive(Default)]
-pub struct CommittedOnce {
+pub(crate) struct CommittedOnce {
     committed_at: BTreeMap<u64, LogIndex>,
 }
 

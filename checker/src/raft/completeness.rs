@@ -18,7 +18,7 @@ use super::{Broken, Invariant, Member, Scene};
 
 /// The invariant that a leader holds all entries that were committed before.
 #[derive(Default)]
-pub struct LeaderCompleteness;
+pub(crate) struct LeaderCompleteness;
 
 impl Invariant for LeaderCompleteness {
     const ID: &'static str = "leader-completeness";

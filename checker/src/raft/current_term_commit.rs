@@ -13,7 +13,7 @@ use super::{Broken, Invariant, Scene};
 
 /// The invariant that a leader commits by counting only in its own term.
 #[derive(Default)]
-pub struct CommitsOwnTerm;
+pub(crate) struct CommitsOwnTerm;
 
 impl Invariant for CommitsOwnTerm {
     const ID: &'static str = "commits-own-term";

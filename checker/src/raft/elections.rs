@@ -14,7 +14,7 @@ use super::{Broken, Invariant, Scene, Scope, format_voters};
 
 /// The invariant that a term has one leader, elected by a majority.
 #[derive(Default)]
-pub struct OneLeaderPerTerm {
+pub(crate) struct OneLeaderPerTerm {
     leaders: BTreeMap<Term, (MemberId, NodeId)>,
     /// The candidate of each durable vote of the last terms, by term and voter.
     votes: BTreeMap<(Term, MemberId), MemberId>,

@@ -14,7 +14,7 @@ use super::{Broken, Invariant, Scene};
 
 /// The invariant that a failed operation has no effect.
 #[derive(Default)]
-pub struct FailedNeverCommitted {
+pub(crate) struct FailedNeverCommitted {
     failed: BTreeSet<u64>,
     /// Operations that had an effect, with the index of their entries.
     effective: BTreeMap<u64, LogIndex>,

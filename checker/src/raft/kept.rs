@@ -8,7 +8,7 @@
 //! term of the committed one; if that term is not known, the entry is not checked. A member whose log diverges from the
 //! committed one at a later index was in none of the quorums that committed up to there, so its copies of earlier
 //! entries are not needed. openraft truncates such a log from after the member's own commit index, including committed
-//! entries, when it installs a snapshot that ends in the divergent part (alpha.37,
+//! entries, when it installs a snapshot that ends in the divergent part (see its
 //! `FollowingHandler::install_full_snapshot`). Nor is the copy of a member needed that still follows an earlier leader
 //! than the one that committed: that leader may lack the entry and truncates it, as exploring the protocol's model
 //! shows.
@@ -19,7 +19,7 @@ use super::{Broken, Invariant, Scene};
 
 /// The invariant that no committed entry is truncated, and none is purged too early.
 #[derive(Default)]
-pub struct CommittedEntriesKept;
+pub(crate) struct CommittedEntriesKept;
 
 impl Invariant for CommittedEntriesKept {
     const ID: &'static str = "committed-kept";

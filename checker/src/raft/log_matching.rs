@@ -15,7 +15,7 @@ use super::{Broken, Invariant, Scene, cluster_state};
 
 /// The invariant that entries with equal index and term mean equal logs.
 #[derive(Default)]
-pub struct LogsMatch {
+pub(crate) struct LogsMatch {
     chains: BTreeMap<(LogIndex, Term), (Chain, NodeId)>,
 }
 

@@ -43,7 +43,7 @@ use tribunal_history::{AnomalyClass, Evidence, Finding, LogIndex, MemberId, Node
 
 pub use proof::{IncarnationEvents, Proof, prove};
 pub use tribunal_history::evidence::{Log, Member};
-pub use view::{Committed, Moment, View};
+pub use view::{Moment, View};
 pub use wal::{Changes, DurableLog, Files, Location};
 
 /// A view of the cluster from outside, independent of the events that it reports.
@@ -53,16 +53,6 @@ pub trait LogReader {
 
     /// Returns whether a node is running; none if this is not known.
     fn is_up(&self, _node: NodeId) -> Option<bool> {
-        None
-    }
-}
-
-/// A [`LogReader`] that sees nothing.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct NoLogReader;
-
-impl LogReader for NoLogReader {
-    fn log(&mut self, _node: NodeId) -> Option<&DurableLog> {
         None
     }
 }

@@ -21,7 +21,7 @@ use super::{Broken, Invariant, Scene, format_voters};
 
 /// The invariant that a quorum confirms the leader before a linearizable read.
 #[derive(Default)]
-pub struct ReadsConfirmed {
+pub(crate) struct ReadsConfirmed {
     /// Number of events so far, which serves as a logical clock.
     heard: u64,
     /// Arrival time of each read in progress, by the node's clock and by `heard`.

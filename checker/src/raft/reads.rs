@@ -16,7 +16,7 @@ use super::{Broken, Invariant, Scene};
 
 /// The invariant that a linearizable read waits for all that was acknowledged.
 #[derive(Default)]
-pub struct ReadIndexFresh {
+pub(crate) struct ReadIndexFresh {
     /// The highest index that a client has seen the effect of, with the operation that showed it.
     floor: Option<(LogIndex, ObservingOperation)>,
     /// The floor at the arrival of each read in progress.

@@ -19,7 +19,7 @@ use super::{Broken, Invariant, Scene};
 
 /// The invariant that a node recovers everything that it reported as durable.
 #[derive(Default)]
-pub struct RecoversDurableState;
+pub(crate) struct RecoversDurableState;
 
 impl Invariant for RecoversDurableState {
     const ID: &'static str = "boot-is-fold";

@@ -6,7 +6,16 @@ use tribunal_history::evidence::{Ballot, Chain, Configuration, Position};
 use tribunal_history::picture::{Holding, Standing};
 use tribunal_history::{Evidence, Incarnation, LogIndex, MemberId, NodeId, Revision, Term};
 
-use super::{Auditor, DurableLog, LogReader, Moment, NoLogReader, Scope};
+use super::{Auditor, DurableLog, LogReader, Moment, Scope};
+
+/// A [`LogReader`] that sees nothing.
+struct NoLogReader;
+
+impl LogReader for NoLogReader {
+    fn log(&mut self, _node: NodeId) -> Option<&DurableLog> {
+        None
+    }
+}
 
 /// A cluster of n1, n2, n3 with members 11, 12, 13, which reports its events to an auditor.
 pub(super) struct Cluster {

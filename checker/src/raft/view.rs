@@ -40,7 +40,7 @@ impl View {
     }
 
     /// Returns the node that a member runs on.
-    pub fn node_of(&self, member: MemberId) -> Option<NodeId> {
+    pub(crate) fn node_of(&self, member: MemberId) -> Option<NodeId> {
         self.node_ids.get(&member).copied()
     }
 
@@ -93,24 +93,24 @@ pub struct Committed {
 
 impl Committed {
     /// Returns the last committed entry with its term, and its chain if that is known.
-    pub fn last(&self) -> Option<(LogIndex, Term, Option<Chain>)> {
+    pub(crate) fn last(&self) -> Option<(LogIndex, Term, Option<Chain>)> {
         let index = self.entries.len().checked_sub(1)?;
         let (term, chain) = self.entries[index];
         Some((LogIndex(index as u64), term.unwrap_or_default(), chain))
     }
 
     /// Returns whether an entry is committed.
-    pub fn covers(&self, index: LogIndex) -> bool {
+    pub(crate) fn covers(&self, index: LogIndex) -> bool {
         index.0 < self.entries.len() as u64
     }
 
     /// Returns the term of a committed entry, if it is known.
-    pub fn term(&self, index: LogIndex) -> Option<Term> {
+    pub(crate) fn term(&self, index: LogIndex) -> Option<Term> {
         self.entries.get(usize::try_from(index.0).ok()?)?.0
     }
 
     /// Returns the chain up to a committed entry, if it is known.
-    pub fn chain(&self, index: LogIndex) -> Option<Chain> {
+    pub(crate) fn chain(&self, index: LogIndex) -> Option<Chain> {
         self.entries.get(usize::try_from(index.0).ok()?)?.1
     }
 

@@ -15,7 +15,7 @@ use super::{Broken, Invariant, Scene};
 
 /// The invariant that a member votes once in a term, and never in an earlier one.
 #[derive(Default)]
-pub struct OneVotePerTerm {
+pub(crate) struct OneVotePerTerm {
     votes: BTreeMap<MemberId, Ballot>,
 }
 

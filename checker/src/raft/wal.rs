@@ -211,7 +211,7 @@ impl DurableLog {
             }
             let read = self.segment.map(|segment| segment.number);
             let number_of = |path: &String| {
-                let name = path.strip_prefix("wal/")?.strip_suffix(".wal")?;
+                let name = path.strip_circumfix("wal/", ".wal")?;
                 u64::from_str_radix(name, 16).ok()
             };
             let paths = files.paths("wal/");
@@ -435,7 +435,7 @@ impl<'a> Record<'a> {
 
 /// Parses the index and the term in the name of a snapshot. The member may add anything after them.
 fn parse_snapshot_name(path: &str) -> Option<(LogIndex, Term)> {
-    let name = path.strip_prefix("snap/")?.strip_suffix(".snap")?;
+    let name = path.strip_circumfix("snap/", ".snap")?;
     let mut numbers = name.split('-').map(|text| u64::from_str_radix(text, 16).ok());
     Some((LogIndex(numbers.next()??), Term(numbers.next()??)))
 }

@@ -49,7 +49,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Returns an error if an operation without a result has an output.
-    pub fn no_output(&self) -> Result<(), ParseOperation> {
+    pub(crate) fn no_output(&self) -> Result<(), ParseOperation> {
         match self.is_done() && !self.operation.output.is_null() {
             true => Err(self.wrong_output("null as output")),
             false => Ok(()),
@@ -65,7 +65,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Returns the error for a malformed operation on registers.
-    pub fn wrong_words(&self, wrong: Wrong) -> ParseOperation {
+    pub(crate) fn wrong_words(&self, wrong: Wrong) -> ParseOperation {
         match wrong {
             Wrong::Function(expected) => self.wrong_function(expected),
             Wrong::Input(expected) => self.wrong_input(expected),
@@ -74,12 +74,12 @@ impl<'a> Fields<'a> {
     }
 
     /// Returns the error for a function that the specification does not have.
-    pub fn wrong_function(&self, expected: &'static str) -> ParseOperation {
+    pub(crate) fn wrong_function(&self, expected: &'static str) -> ParseOperation {
         self.parse_error(self.operation.invoked, expected, self.operation.function.clone())
     }
 
     /// Returns the error for a malformed input.
-    pub fn wrong_input(&self, expected: &'static str) -> ParseOperation {
+    pub(crate) fn wrong_input(&self, expected: &'static str) -> ParseOperation {
         self.parse_error(self.operation.invoked, expected, self.operation.input.to_string())
     }
 
@@ -101,13 +101,13 @@ impl<'a> Fields<'a> {
 }
 
 /// Returns the key that an operation names; empty if it names none.
-pub fn operation_key(operation: &Operation) -> &str {
+pub(crate) fn operation_key(operation: &Operation) -> &str {
     operation.input.get("key").and_then(Value::as_text).unwrap_or_default()
 }
 
 /// Describes an operation for people, with its arguments and, if it succeeded, its result: `enqueue 3`, `dequeue → 3`,
 /// `get k → x`.
-pub fn describe_with_result(operation: &Operation) -> String {
+pub(crate) fn describe_with_result(operation: &Operation) -> String {
     let mut label = operation.function.clone();
     let value = operation.input.get("value").filter(|value| !value.is_null());
     let names = [
@@ -144,7 +144,7 @@ const SHOWN_MAX: [usize; 2] = [12, 60];
 
 /// Shortens a value for people: a long list to its first and last elements, a long string to its end, where append-only
 /// strings differ.
-pub fn abbreviate_value(value: &Value) -> String {
+pub(crate) fn abbreviate_value(value: &Value) -> String {
     let [elements, letters] = SHOWN_MAX;
     match value {
         Value::List(list) | Value::Set(list) if list.len() > elements => {
@@ -162,7 +162,7 @@ pub fn abbreviate_value(value: &Value) -> String {
 }
 
 /// Formats a value as the name of an object, with strings in quotes, so that `1` and `"1"` differ.
-pub fn format_object_name(value: &Value) -> String {
+pub(crate) fn format_object_name(value: &Value) -> String {
     match value {
         Value::Text(text) => format!("{text:?}"),
         _ => value.to_string(),
@@ -170,7 +170,7 @@ pub fn format_object_name(value: &Value) -> String {
 }
 
 /// Returns the elements of a list; none for any other value, including a set.
-pub fn as_list(value: &Value) -> Option<&[Value]> {
+pub(crate) fn as_list(value: &Value) -> Option<&[Value]> {
     match value {
         Value::List(list) => Some(list),
         _ => None,
@@ -178,22 +178,22 @@ pub fn as_list(value: &Value) -> Option<&[Value]> {
 }
 
 /// Returns the string in a field; empty if the field is absent.
-pub fn text_field_or_empty<'a>(value: &'a Value, name: &str) -> Option<&'a str> {
+pub(crate) fn text_field_or_empty<'a>(value: &'a Value, name: &str) -> Option<&'a str> {
     value.get(name).map_or(Some(""), Value::as_text)
 }
 
 /// Returns a field unless it is absent or null.
-pub fn non_null_field<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
+pub(crate) fn non_null_field<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
     value.get(name).filter(|field| !field.is_null())
 }
 
 /// Returns the steps of a transaction, which stand alone or under `"value"`.
-pub fn transaction_steps(transaction: &Value) -> Option<&[Value]> {
+pub(crate) fn transaction_steps(transaction: &Value) -> Option<&[Value]> {
     as_list(transaction.get("value").unwrap_or(transaction))
 }
 
 /// Returns the function, the key and the value of a step of a transaction.
-pub fn split_step(step: &Value) -> Option<(&str, &Value, &Value)> {
+pub(crate) fn split_step(step: &Value) -> Option<(&str, &Value, &Value)> {
     let [function, key, value] = as_list(step)?.as_array()?;
     Some((function.as_name()?, key, value))
 }

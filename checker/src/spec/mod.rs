@@ -214,7 +214,7 @@ pub enum Passage {
 
 impl Class {
     /// Returns the value that the object must hold before the operation.
-    pub fn observed(&self) -> Option<&Value> {
+    pub(crate) fn observed(&self) -> Option<&Value> {
         match self {
             Self::Read(value) => value.as_ref(),
             Self::Update { from, .. } => Some(from),
@@ -239,17 +239,17 @@ impl Class {
     }
 
     /// Returns whether the value after the operation is unknown.
-    pub fn hides_values(&self) -> bool {
+    pub(crate) fn hides_values(&self) -> bool {
         matches!(self, Self::Grow(_) | Self::Opaque)
     }
 
     /// Returns whether the operation leaves every state unchanged.
-    pub fn is_read(&self) -> bool {
+    pub(crate) fn is_read(&self) -> bool {
         matches!(self, Self::Read(_) | Self::Differs(_))
     }
 
     /// Returns the value that the object holds after the operation.
-    pub fn made(&self) -> Option<&Value> {
+    pub(crate) fn made(&self) -> Option<&Value> {
         match self {
             Self::Write(value) | Self::Update { to: value, .. } => Some(value),
             Self::Read(_) | Self::Differs(_) | Self::Grow(_) | Self::Opaque => None,
@@ -342,7 +342,7 @@ pub struct ParseOperation {
 }
 
 /// Returns a 128-bit fingerprint of the bytes that `state` hashes: the default of [`Spec::fingerprint`].
-pub fn fingerprint_of(state: &impl Hash) -> u128 {
+pub(crate) fn fingerprint_of(state: &impl Hash) -> u128 {
     let mut bytes = HashedBytes(Vec::with_capacity(64));
     state.hash(&mut bytes);
     xxhash_rust::xxh3::xxh3_128(&bytes.0)

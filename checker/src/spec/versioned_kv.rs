@@ -22,7 +22,7 @@ use super::{Class, Fields, ParseOperation, Recorded, Spec};
 
 /// The value under one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct VersionedKv {
+pub(crate) struct VersionedKv {
     /// Empty if the key is absent.
     value: String,
     version: KnownVersion,
@@ -45,7 +45,7 @@ enum Version {
 
 /// An operation on one key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Op {
+pub(crate) struct Op {
     key: String,
     action: Action,
     expected_value: Option<String>,
@@ -63,7 +63,7 @@ enum Action {
 
 /// The parts of a result that were recorded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Ret {
+pub(crate) struct Ret {
     is_rejected: bool,
     found: Option<bool>,
     previous: Option<String>,

@@ -7,7 +7,7 @@ use tribunal_history::{Event, FaultKind, NemesisAction};
 use crate::support::running_extrema::PrefixMax;
 
 /// Returns the sequence numbers at which each matching fault started and stopped; `u64::MAX` if it never stopped.
-pub fn fault_intervals(events: &[Event], matches: impl Fn(FaultKind) -> bool) -> Vec<(u64, u64)> {
+pub(crate) fn fault_intervals(events: &[Event], matches: impl Fn(FaultKind) -> bool) -> Vec<(u64, u64)> {
     let mut spans: Vec<(u64, u64)> = Vec::new();
     // By step of the schedule: the index of its span.
     let mut open: BTreeMap<u32, usize> = BTreeMap::new();
@@ -26,16 +26,16 @@ pub fn fault_intervals(events: &[Event], matches: impl Fn(FaultKind) -> bool) ->
 }
 
 /// A set of periods, given by sequence numbers.
-pub struct Periods(PrefixMax);
+pub(crate) struct Periods(PrefixMax);
 
 impl Periods {
     /// Indexes pairs of a start and an end.
-    pub fn new(spans: Vec<(u64, u64)>) -> Self {
+    pub(crate) fn new(spans: Vec<(u64, u64)>) -> Self {
         Self(PrefixMax::new(spans))
     }
 
     /// Returns true if a period overlaps the time between two sequence numbers.
-    pub fn overlaps(&self, from: u64, to: u64) -> bool {
+    pub(crate) fn overlaps(&self, from: u64, to: u64) -> bool {
         self.0.max_before(to).is_some_and(|end| end >= from)
     }
 }

@@ -4,7 +4,7 @@
 //! a fifth of this crate.
 
 /// Sorts by a number. The sort is stable.
-pub fn sort_by_number<T>(items: &mut [T], number: impl Fn(&T) -> u64) {
+pub(crate) fn sort_by_number<T>(items: &mut [T], number: impl Fn(&T) -> u64) {
     if items.is_sorted_by_key(&number) {
         return;
     }

@@ -13,12 +13,12 @@ use tribunal_checker::{Options, check};
 use tribunal_history::{AnomalyClass, Event, Outcome, Value};
 
 /// Number of histories of each kind.
-pub const HISTORIES: u64 = if cfg!(debug_assertions) { 250 } else { 10_000 };
+pub(crate) const HISTORIES: u64 = if cfg!(debug_assertions) { 250 } else { 10_000 };
 
 const TTL_MS: u64 = 2_000;
 
 /// Numbers the events, each of which comes with its time in milliseconds.
-pub fn events_of(lines: Vec<(u64, Json)>) -> Vec<Event> {
+pub(crate) fn events_of(lines: Vec<(u64, Json)>) -> Vec<Event> {
     let event = |(seq, (time_ms, mut line)): (usize, (u64, Json))| {
         line["seq"] = seq.into();
         line["time_ns"] = (time_ms * 1_000_000).into();

@@ -1,6 +1,7 @@
 //! Online checkers agree with the engines that check a complete history, and report a violation with the event that
 //! causes it.
 
+use std::assert_matches;
 use std::io::Cursor;
 use std::path::Path;
 
@@ -281,6 +282,6 @@ fn reports_inconsistent_events() {
         cause: None,
     };
     let error = zones.event(&Event::Ok(completion)).expect_err("never invoked");
-    assert!(matches!(error, CheckError::Pair(PairError::NotInvoked { .. })));
+    assert_matches!(error, CheckError::Pair(PairError::NotInvoked { .. }));
     assert!(follow("list-append").is_none());
 }

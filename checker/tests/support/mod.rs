@@ -11,14 +11,14 @@ use tribunal_history::{
 };
 
 /// Returns the number of random cases to try: `all` with `TRIBUNAL_THOROUGH=1` and otherwise a quarter.
-pub fn cases<T: From<u8> + std::ops::Div<Output = T>>(all: T) -> T {
+pub(crate) fn cases<T: From<u8> + std::ops::Div<Output = T>>(all: T) -> T {
     let is_thorough = std::env::var("TRIBUNAL_THOROUGH").is_ok_and(|value| value == "1");
     if is_thorough { all } else { all / T::from(4) }
 }
 
 /// Builds a history event by event, with one event per millisecond.
 #[derive(Clone, Debug, Default)]
-pub struct History {
+pub(crate) struct History {
     pub events: Vec<Event>,
     /// The nodes of processes; those of others follow from their numbers.
     pub nodes: BTreeMap<u32, u16>,
@@ -30,7 +30,7 @@ impl History {
         (Seq(index), index * 1_000_000)
     }
 
-    pub fn invoke(&mut self, process: u32, function: &str, input: Value) -> &mut Self {
+    pub(crate) fn invoke(&mut self, process: u32, function: &str, input: Value) -> &mut Self {
         let (seq, time_ns) = self.next();
         self.events.push(Event::Invoke(Invocation {
             seq,
@@ -43,7 +43,7 @@ impl History {
         self
     }
 
-    pub fn start_node(&mut self) {
+    pub(crate) fn start_node(&mut self) {
         let (seq, time_ns) = self.next();
         self.events.push(Event::Node(NodeEvent {
             seq,
@@ -72,64 +72,71 @@ impl History {
         }
     }
 
-    pub fn ok(&mut self, process: u32, output: Value) -> &mut Self {
+    pub(crate) fn ok(&mut self, process: u32, output: Value) -> &mut Self {
         let completion = self.completion(process, output, None);
         self.events.push(Event::Ok(completion));
         self
     }
 
-    pub fn fail(&mut self, process: u32) -> &mut Self {
+    pub(crate) fn fail(&mut self, process: u32) -> &mut Self {
         let completion = self.completion(process, Value::Null, Some(CauseCode::NotConnected));
         self.events.push(Event::Fail(completion));
         self
     }
 
-    pub fn info(&mut self, process: u32) -> &mut Self {
+    pub(crate) fn info(&mut self, process: u32) -> &mut Self {
         let completion = self.completion(process, Value::Null, Some(CauseCode::Timeout));
         self.events.push(Event::Info(completion));
         self
     }
 
     /// Adds a write that ends before the next event.
-    pub fn write(&mut self, process: u32, key: &str, value: i64) -> &mut Self {
+    pub(crate) fn write(&mut self, process: u32, key: &str, value: i64) -> &mut Self {
         self.invoke(process, "write", write(key, value))
             .ok(process, Value::Null)
     }
 
     /// Adds a read that ends before the next event.
-    pub fn read(&mut self, process: u32, key: &str, value: impl Into<Value>) -> &mut Self {
+    pub(crate) fn read(&mut self, process: u32, key: &str, value: impl Into<Value>) -> &mut Self {
         self.invoke(process, "read", read(key)).ok(process, value.into())
     }
 
     /// Adds a compare-and-set that ends before the next event.
-    pub fn cas(&mut self, process: u32, key: &str, expect: impl Into<Value>, value: i64, output: Value) -> &mut Self {
+    pub(crate) fn cas(
+        &mut self,
+        process: u32,
+        key: &str,
+        expect: impl Into<Value>,
+        value: i64,
+        output: Value,
+    ) -> &mut Self {
         self.invoke(process, "cas", cas(key, expect, value)).ok(process, output)
     }
 }
 
-pub fn read(key: &str) -> Value {
+pub(crate) fn read(key: &str) -> Value {
     Value::map([("key", key.into())])
 }
 
-pub fn write(key: &str, value: i64) -> Value {
+pub(crate) fn write(key: &str, value: i64) -> Value {
     Value::map([("key", key.into()), ("value", value.into())])
 }
 
-pub fn cas(key: &str, expect: impl Into<Value>, value: i64) -> Value {
+pub(crate) fn cas(key: &str, expect: impl Into<Value>, value: i64) -> Value {
     Value::map([("key", key.into()), ("expect", expect.into()), ("value", value.into())])
 }
 
-pub fn swapped() -> Value {
+pub(crate) fn swapped() -> Value {
     Value::map([("swapped", true.into())])
 }
 
-pub fn differs(actual: impl Into<Value>) -> Value {
+pub(crate) fn differs(actual: impl Into<Value>) -> Value {
     Value::map([("swapped", false.into()), ("actual", actual.into())])
 }
 
 /// The shape of a small history.
 #[derive(Clone, Copy, Debug)]
-pub struct SmallHistoryShape {
+pub(crate) struct SmallHistoryShape {
     pub operations: usize,
     pub processes: u32,
     pub keys: u32,
@@ -144,7 +151,7 @@ pub struct SmallHistoryShape {
 
 impl SmallHistoryShape {
     /// Draws a shape.
-    pub fn any(rng: &mut ChaCha8Rng, operations_max: usize) -> Self {
+    pub(crate) fn any(rng: &mut ChaCha8Rng, operations_max: usize) -> Self {
         Self {
             operations: rng.random_range(1..=operations_max),
             processes: rng.random_range(1..=5),
@@ -157,7 +164,7 @@ impl SmallHistoryShape {
     }
 
     /// Generates a history of this shape: processes act on a store at random moments, and some results are wrong.
-    pub fn history(&self, rng: &mut ChaCha8Rng) -> History {
+    pub(crate) fn history(&self, rng: &mut ChaCha8Rng) -> History {
         #[derive(Clone)]
         struct PendingOperation {
             function: &'static str,
@@ -257,7 +264,7 @@ fn apply_operation(store: &mut BTreeMap<String, Value>, function: &str, input: &
 
 /// The shape of a long history with unique values.
 #[derive(Clone, Copy, Debug)]
-pub struct LongHistoryShape {
+pub(crate) struct LongHistoryShape {
     pub operations: usize,
     pub clients: u32,
     pub keys: u32,
@@ -268,7 +275,7 @@ pub struct LongHistoryShape {
 
 /// The violation planted in the middle of a long history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Planted {
+pub(crate) enum Planted {
     /// No violation.
     Nothing,
     /// For a while one client reads from an old copy of the store.
@@ -279,7 +286,7 @@ pub enum Planted {
 
 impl LongHistoryShape {
     /// Generates a history of this shape.
-    pub fn history(&self, planted: Planted) -> History {
+    pub(crate) fn history(&self, planted: Planted) -> History {
         struct PendingOperation {
             function: &'static str,
             input: Value,

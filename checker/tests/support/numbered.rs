@@ -7,7 +7,7 @@ use tribunal_history::{Cause, CauseCode, Completion, Event, Invocation, NodeId, 
 
 /// A register under one key, with the revision of its store.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct RevisionedRegister {
+pub(crate) struct RevisionedRegister {
     register: Register,
     revision: i64,
 }
@@ -23,7 +23,7 @@ impl Default for RevisionedRegister {
 
 /// A request, after the given number of changes to other keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct RevisionedOp {
+pub(crate) struct RevisionedOp {
     pub op: Op,
     pub others: i64,
 }
@@ -45,7 +45,7 @@ fn is_mutation(ret: &Ret) -> bool {
 }
 
 /// Returns the completion of an operation as the workload records it; indeterminate without an answer.
-pub fn completion(seq: u64, process: ProcessId, answer: Option<(&Ret, i64)>) -> Event {
+pub(crate) fn completion(seq: u64, process: ProcessId, answer: Option<(&Ret, i64)>) -> Event {
     let output = match answer.map(|(ret, _)| ret) {
         None | Some(Ret::Written) => Value::Null,
         Some(Ret::Value(value)) => value.clone(),
@@ -74,7 +74,7 @@ pub fn completion(seq: u64, process: ProcessId, answer: Option<(&Ret, i64)>) -> 
 }
 
 /// Returns the invocation of an operation as the workload records it.
-pub fn invocation(seq: u64, process: ProcessId, op: &Op) -> Event {
+pub(crate) fn invocation(seq: u64, process: ProcessId, op: &Op) -> Event {
     let key = Value::Text(op.key.to_string());
     let (function, input) = match &op.action {
         Action::Read => ("read", Value::map([("key", key)])),
@@ -97,7 +97,7 @@ pub fn invocation(seq: u64, process: ProcessId, op: &Op) -> Event {
 
 /// A run of the workload with deletes. An indeterminate operation takes effect before its end, after it, or never.
 #[derive(Clone, Copy, Debug)]
-pub struct Run {
+pub(crate) struct Run {
     pub operations: usize,
     pub clients: usize,
     pub keys: u64,
@@ -117,7 +117,7 @@ struct PendingOperation {
 
 impl Run {
     /// Generates the events in order.
-    pub fn events(&self, mut sink: impl FnMut(Event)) {
+    pub(crate) fn events(&self, mut sink: impl FnMut(Event)) {
         let mut draw = Draw::new(self.seed);
         let mut store: Vec<Register> = (0..self.keys).map(|_| Register::default()).collect();
         let mut clients: Vec<Option<PendingOperation>> = (0..self.clients).map(|_| None).collect();

@@ -7,7 +7,7 @@ use tribunal_checker::spec::Spec;
 
 /// Percentages, drawn for each history.
 #[derive(Clone, Copy, Debug)]
-pub struct HistoryOdds {
+pub(crate) struct HistoryOdds {
     /// Results of another object: an earlier state, or one with other operations.
     pub lies: u32,
     /// Operations that stay indeterminate.
@@ -17,7 +17,7 @@ pub struct HistoryOdds {
 }
 
 impl HistoryOdds {
-    pub fn any(draw: &mut Draw) -> Self {
+    pub(crate) fn any(draw: &mut Draw) -> Self {
         Self {
             lies: [0, 10, 30][draw.below(3) as usize],
             indeterminate: [0, 20, 50][draw.below(3) as usize],
@@ -28,7 +28,7 @@ impl HistoryOdds {
 
 /// Generates up to `operations_max` operations of a few clients on one object. `op` makes a request, given the number
 /// of those before it.
-pub fn small<S: Spec>(
+pub(crate) fn small<S: Spec>(
     draw: &mut Draw,
     operations_max: u64,
     odds: HistoryOdds,
@@ -40,7 +40,7 @@ pub fn small<S: Spec>(
 }
 
 /// Generates the given number of operations of the given number of clients on one object.
-pub fn small_history_with_size<S: Spec>(
+pub(crate) fn small_history_with_size<S: Spec>(
     draw: &mut Draw,
     operations: u64,
     clients: u64,
@@ -90,7 +90,7 @@ pub fn small_history_with_size<S: Spec>(
 
 /// Returns the number of histories to try: 25,000 in an optimised build, four times as many with
 /// `TRIBUNAL_THOROUGH=1`, fewer in a debug build, or the number in `TRIBUNAL_DIFFERENTIAL`.
-pub fn rounds() -> u64 {
+pub(crate) fn rounds() -> u64 {
     match std::env::var("TRIBUNAL_DIFFERENTIAL") {
         Ok(rounds) => rounds.parse().expect("TRIBUNAL_DIFFERENTIAL is a number of histories"),
         Err(_) if cfg!(debug_assertions) => 2_000,

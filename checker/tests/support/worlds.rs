@@ -8,7 +8,7 @@ use tribunal_history::{Completion, Event, Invocation, NodeId, ProcessId, Revisio
 
 /// The shape of a history.
 #[derive(Clone, Copy, Debug)]
-pub struct Run {
+pub(crate) struct Run {
     /// The specification.
     pub kind: &'static str,
     pub operations: usize,
@@ -46,7 +46,7 @@ struct PendingOperation {
 
 impl Run {
     /// Generates the events in order.
-    pub fn events(&self, mut sink: impl FnMut(Event)) {
+    pub(crate) fn events(&self, mut sink: impl FnMut(Event)) {
         let mut draw = Draw::new(self.seed);
         let mut world = ObjectStates::default();
         let mut past = world.clone();

@@ -16,13 +16,13 @@ use super::weak_definitions;
 use crate::support::cases;
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Step {
+pub(crate) enum Step {
     Write(char, u8),
     Read(char, Vec<u8>),
 }
 
 #[derive(Clone, Debug)]
-pub struct SmallTxn {
+pub(crate) struct SmallTxn {
     pub steps: Vec<Step>,
     pub began: u64,
     pub ended: u64,
@@ -31,7 +31,7 @@ pub struct SmallTxn {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum ObjectKind {
+pub(crate) enum ObjectKind {
     Lists,
     Registers,
 }

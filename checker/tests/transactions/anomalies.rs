@@ -1,5 +1,7 @@
 //! Each class of anomaly in the smallest history that shows it, and correct histories without any.
 
+use std::assert_matches;
+
 use tribunal_checker::{CheckError, Consistency, Options, check};
 use tribunal_history::event::Invocation;
 use tribunal_history::{AnomalyClass, Ending, Event, NodeId, Outcome, ProcessId, Seq, Value};
@@ -434,18 +436,18 @@ fn reports_malformed_transactions() {
         consistency: Some(Consistency::Linearizable),
         ..Options::default()
     };
-    assert!(matches!(
+    assert_matches!(
         check("list-append", &[], &options),
         Err(CheckError::NoSuchConsistency { .. })
-    ));
+    );
     let options = Options {
         consistency: Some(Serializable),
         ..Options::default()
     };
-    assert!(matches!(
+    assert_matches!(
         check("register", &[], &options),
         Err(CheckError::NoSuchConsistency { .. })
-    ));
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use tribunal_history::{Event, NodeId, ProcessId, Seq, Value};
 
 /// A transaction: the client, the begin and the end, the outcome, and its steps.
 #[derive(Clone, Debug)]
-pub struct Txn {
+pub(crate) struct Txn {
     pub process: u32,
     pub began: u64,
     pub ended: u64,
@@ -31,20 +31,20 @@ fn of(process: u32, began: u64, ended: u64, text: &str) -> Txn {
 }
 
 /// Builds concurrent transactions, each by its own client.
-pub fn concurrent_txns(strings: &[&str]) -> Vec<Txn> {
+pub(crate) fn concurrent_txns(strings: &[&str]) -> Vec<Txn> {
     let count = strings.len() as u64;
     let all = (0..).zip(strings);
     all.map(|(at, text)| of(at as u32, at, count + at, text)).collect()
 }
 
 /// Builds sequential transactions, each by its own client.
-pub fn sequential_txns(strings: &[&str]) -> Vec<Txn> {
+pub(crate) fn sequential_txns(strings: &[&str]) -> Vec<Txn> {
     let all = (0..).zip(strings);
     all.map(|(at, text)| of(at as u32, 2 * at, 2 * at + 1, text)).collect()
 }
 
 /// Like [`concurrent_txns`], but each group of transactions is run sequentially by one client.
-pub fn txns_by_client(clients: &[&[&str]]) -> Vec<Txn> {
+pub(crate) fn txns_by_client(clients: &[&[&str]]) -> Vec<Txn> {
     let mut txns = Vec::new();
     let count = clients.len() as u64;
     for (process, strings) in (0..).zip(clients) {
@@ -59,7 +59,7 @@ pub fn txns_by_client(clients: &[&[&str]]) -> Vec<Txn> {
 }
 
 /// Builds the events.
-pub fn events(txns: &[Txn]) -> Vec<Event> {
+pub(crate) fn events(txns: &[Txn]) -> Vec<Event> {
     let is_list = txns
         .iter()
         .any(|txn| txn.steps.split(' ').any(|step| step.starts_with('a')));
@@ -120,7 +120,7 @@ fn parse(step: &str, is_list: bool, answered: bool) -> Value {
 }
 
 /// Returns the verdict under a model.
-pub fn check_transactions(txns: &[Txn], model: Consistency) -> HistoryVerdict {
+pub(crate) fn check_transactions(txns: &[Txn], model: Consistency) -> HistoryVerdict {
     let writes = txns
         .iter()
         .any(|txn| txn.steps.split(' ').any(|step| step.starts_with('w')));

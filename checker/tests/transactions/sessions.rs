@@ -130,7 +130,7 @@ const SEARCHED: [Consistency; 4] = [
 fn serial_history_passes_and_planted_anomaly_is_minimized() {
     for (keys, model) in [10, 200].into_iter().cartesian_product(SEARCHED) {
         let mut txns = execute(&mut Draw::new(keys), 1_000, 20, keys, 0);
-        let valid = verdict(&txns, model.into(), &Options::default());
+        let valid = verdict(&txns, model, &Options::default());
         assert_eq!(
             (valid.outcome, valid.certificates_verified),
             (Outcome::Pass, 1),
@@ -142,7 +142,7 @@ fn serial_history_passes_and_planted_anomaly_is_minimized() {
             txns[writer].writes.extend(['x', 'y']);
         }
         txns[810].reads.extend([('x', Some(800)), ('y', Some(805))]);
-        let invalid = verdict(&txns, model.into(), &Options::default());
+        let invalid = verdict(&txns, model, &Options::default());
         assert!(
             invalid.detail.starts_with("violates snapshot-isolation"),
             "{model}: {}",
@@ -165,7 +165,7 @@ fn serial_history_passes_regardless_of_session_order() {
     for round in 0..crate::support::cases(200u64) {
         let shuffled = shuffle(&execute(&mut draw, 60, 4, 3 + round % 12, 0), &mut draw);
         for model in [Consistency::SnapshotIsolation, Consistency::Serializable] {
-            let verdict = verdict(&shuffled, model.into(), &Options::default());
+            let verdict = verdict(&shuffled, model, &Options::default());
             assert_eq!(
                 verdict.outcome,
                 Outcome::Pass,

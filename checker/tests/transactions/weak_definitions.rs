@@ -7,7 +7,7 @@ use tribunal_history::Ending;
 use super::against_brute_force::{ObjectKind, SmallTxn, Step};
 
 /// Returns whether some order of the successful transactions and some of the indeterminate ones satisfies a model.
-pub fn satisfies(objects: ObjectKind, model: Consistency, txns: &[SmallTxn]) -> bool {
+pub(crate) fn satisfies(objects: ObjectKind, model: Consistency, txns: &[SmallTxn]) -> bool {
     let with = |ending| txns.iter().filter(move |txn| txn.ending == ending);
     with(Ending::Info).powerset().any(|happened| {
         let committed = with(Ending::Ok).chain(happened).collect_vec();

@@ -38,7 +38,7 @@ pub(super) struct Certificate<'a> {
 }
 
 impl<'a> Certificate<'a> {
-    pub fn parse(der: &'a [u8]) -> Result<Self, CertificateError> {
+    pub(crate) fn parse(der: &'a [u8]) -> Result<Self, CertificateError> {
         match x509_parser::parse_x509_certificate(der) {
             Ok(([], parsed)) => Ok(Self { der, parsed }),
             _ => Err(CertificateError::BadEncoding),
@@ -46,11 +46,11 @@ impl<'a> Certificate<'a> {
     }
 
     /// Returns true if rustls would reject it as a server's certificate, whoever has signed it.
-    pub fn is_rejected_by_web_rules(&self) -> bool {
+    pub(crate) fn is_rejected_by_web_rules(&self) -> bool {
         self.parsed.version() != X509Version::V3 || self.parsed.is_ca()
     }
 
-    pub fn is_own_issuer(&self) -> bool {
+    pub(crate) fn is_own_issuer(&self) -> bool {
         self.is_named_as_issuer_of(self)
     }
 
@@ -59,7 +59,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// Checks that it is a self-signed one of the `roots`, or that a chain of `intermediates` leads to one.
-    pub fn verify_chain(
+    pub(crate) fn verify_chain(
         &self,
         intermediates: &[CertificateDer<'_>],
         roots: &[CertificateDer<'_>],
@@ -140,7 +140,12 @@ impl<'a> Certificate<'a> {
     }
 
     /// Returns true if its key made a signature with one of the algorithms.
-    pub fn has_signed(&self, algorithms: impl Iterator<Item = Algorithm>, message: &[u8], signature: &[u8]) -> bool {
+    pub(crate) fn has_signed(
+        &self,
+        algorithms: impl Iterator<Item = Algorithm>,
+        message: &[u8],
+        signature: &[u8],
+    ) -> bool {
         let key = self.parsed.public_key();
         let kind = encoded_value(&key.algorithm);
         let mut algorithms = algorithms.filter(|algorithm| Some(&*algorithm.public_key_alg_id()) == kind.as_deref());
@@ -151,7 +156,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// Returns true if it names a host. As in libpq, the subject counts only without an alternative name of that kind.
-    pub fn matches_host(&self, host: &ServerName<'_>) -> bool {
+    pub(crate) fn matches_host(&self, host: &ServerName<'_>) -> bool {
         let Ok(alternatives) = self.parsed.subject_alternative_name() else {
             return false;
         };
@@ -182,7 +187,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// Returns its hash for the channel binding `tls-server-end-point`, which uses the hash function of its signature.
-    pub fn channel_binding_hash(&self) -> Option<Vec<u8>> {
+    pub(crate) fn channel_binding_hash(&self) -> Option<Vec<u8>> {
         let function = match self.parsed.signature_algorithm.algorithm.to_id_string().as_str() {
             // RSA with MD5, SHA-1 and SHA-256, and ECDSA with the last two.
             "1.2.840.113549.1.1.4" | "1.2.840.113549.1.1.5" | "1.2.840.113549.1.1.11" => &digest::SHA256,

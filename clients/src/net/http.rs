@@ -33,7 +33,6 @@ pub enum HttpError {
 
 /// The reason why an idle connection cannot take another request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 #[non_exhaustive]
 pub enum IdleEnd {
     Closed,
@@ -71,12 +70,11 @@ impl HttpConnection {
     }
 
     /// Returns the connection, unless the server has closed it.
-    pub fn if_open(self) -> Option<Self> {
+    pub(crate) fn if_open(self) -> Option<Self> {
         self.check_idle().ok()
     }
 
     /// Like [`HttpConnection::if_open`], with the reason.
-    #[doc(hidden)]
     pub fn check_idle(mut self) -> Result<Self, IdleEnd> {
         match (&mut self.driver).now_or_never() {
             None => Ok(self),
@@ -94,7 +92,6 @@ impl HttpConnection {
     }
 
     /// Like [`HttpConnection::send`], with the reason why the connection cannot take another request.
-    #[doc(hidden)]
     pub async fn exchange(
         self,
         request: Request<Bytes>,

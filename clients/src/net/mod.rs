@@ -10,7 +10,8 @@ use std::path::Path;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 
-pub use self::tls::{Tls, TlsOptions, TlsStream, TlsVersion, Verification};
+pub(crate) use self::tls::TlsVersion;
+pub use self::tls::{Tls, TlsOptions, Verification};
 use crate::ClientError;
 
 /// Maximum size of a file with credentials or certificates.
@@ -28,7 +29,7 @@ pub type Stream = Box<dyn Io>;
 ///
 /// # Errors
 /// Returns an error if it cannot be read, or is not text.
-pub fn read_file(path: &Path) -> Result<String, ClientError> {
+pub(crate) fn read_file(path: &Path) -> Result<String, ClientError> {
     let text = std::fs::File::open(path).and_then(|file| io::read_to_string(io::Read::take(file, FILE_BYTES_MAX)));
     text.map_err(|error| ClientError::Setting(format!("cannot read {}: {error}", path.display())))
 }
@@ -37,7 +38,7 @@ pub fn read_file(path: &Path) -> Result<String, ClientError> {
 ///
 /// # Errors
 /// Returns an error if the connection ends before that.
-pub async fn read_bytes(stream: &mut impl Io, length: usize) -> io::Result<Vec<u8>> {
+pub(crate) async fn read_bytes(stream: &mut impl Io, length: usize) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(length.min(1 << 12));
     match stream.take(length as u64).read_to_end(&mut bytes).await? == length {
         true => Ok(bytes),

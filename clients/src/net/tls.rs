@@ -73,7 +73,7 @@ pub struct TlsOptions {
 pub struct Tls(TlsConnector);
 
 /// An encrypted connection.
-pub struct TlsStream {
+pub(crate) struct TlsStream {
     /// The connection.
     pub stream: Stream,
     /// The hash of the server's certificate for channel binding (RFC 5929), if its signature defines one.
@@ -166,7 +166,7 @@ impl Tls {
     ///
     /// # Errors
     /// Returns an error if it fails.
-    pub async fn handshake(&self, host: &str, stream: Stream) -> io::Result<TlsStream> {
+    pub(crate) async fn handshake(&self, host: &str, stream: Stream) -> io::Result<TlsStream> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let stream = self.0.connect(name, stream).await;
         let stream = stream.map_err(|error| explain_certificate_error(error, host))?;

@@ -31,32 +31,32 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub fn for_bucket(method: &'static str) -> Self {
+    pub(crate) fn for_bucket(method: &'static str) -> Self {
         Self {
             method,
             ..Self::default()
         }
     }
 
-    pub fn for_object(method: &'static str, name: &str) -> Self {
+    pub(crate) fn for_object(method: &'static str, name: &str) -> Self {
         Self {
             object: Some(name.to_owned()),
             ..Self::for_bucket(method)
         }
     }
 
-    pub fn query(mut self, name: &'static str, value: impl Into<String>) -> Self {
+    pub(crate) fn query(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.query.insert(name, value.into());
         self
     }
 
     /// Adds a header, whose name must be in lowercase.
-    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
+    pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.headers.insert(name, value.into());
         self
     }
 
-    pub fn body(self, body: impl Into<String>) -> Self {
+    pub(crate) fn body(self, body: impl Into<String>) -> Self {
         Self {
             body: body.into(),
             ..self
@@ -71,7 +71,7 @@ pub(super) struct Response {
 }
 
 impl Response {
-    pub fn header(&self, name: &str) -> Option<&str> {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 }
@@ -95,7 +95,7 @@ pub(super) enum RequestError {
 
 impl RequestError {
     /// Returns the HTTP status and S3's error code, if the server responded.
-    pub fn status(&self) -> Option<(u16, &str)> {
+    pub(crate) fn status(&self) -> Option<(u16, &str)> {
         match self {
             Self::Status { status, code, .. } => Some((*status, code.expose())),
             _ => None,
@@ -110,15 +110,15 @@ pub(super) struct BucketClient {
 }
 
 impl BucketClient {
-    pub fn new(bucket: Arc<Bucket>) -> Self {
+    pub(crate) fn new(bucket: Arc<Bucket>) -> Self {
         Self { bucket, link: None }
     }
 
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.link.is_some()
     }
 
-    pub async fn connect(&mut self) -> Result<(), RequestError> {
+    pub(crate) async fn connect(&mut self) -> Result<(), RequestError> {
         self.link = Some(self.take_connection().await?);
         Ok(())
     }
@@ -141,7 +141,7 @@ impl BucketClient {
         open.await.map_err(failed)
     }
 
-    pub async fn send(&mut self, request: Request) -> Result<Response, RequestError> {
+    pub(crate) async fn send(&mut self, request: Request) -> Result<Response, RequestError> {
         let request = self.build_http_request(request)?;
         let sent = self.take_connection().await?.send(request).await;
         let (response, link) = sent.map_err(|error| RequestError::Broken(error.to_string()))?;
@@ -194,7 +194,11 @@ impl BucketClient {
     }
 
     /// Sends a request whose response can have the status 200 and still be an error.
-    pub async fn send_expecting_element(&mut self, request: Request, result: &str) -> Result<Response, RequestError> {
+    pub(crate) async fn send_expecting_element(
+        &mut self,
+        request: Request,
+        result: &str,
+    ) -> Result<Response, RequestError> {
         let response = self.send(request).await?;
         match xml::element_contents(&response.body, result) {
             Some(found) if !found.is_empty() => Ok(response),
@@ -202,7 +206,7 @@ impl BucketClient {
         }
     }
 
-    pub fn status_error(&self, status: StatusCode, body: &str) -> RequestError {
+    pub(crate) fn status_error(&self, status: StatusCode, body: &str) -> RequestError {
         let code = xml::first_element_text(body, "Code")
             .unwrap_or_else(|| status.canonical_reason().unwrap_or_default().to_owned());
         let message = xml::first_element_text(body, "Message").filter(|message| !message.is_empty());
@@ -215,14 +219,14 @@ impl BucketClient {
     }
 
     /// Makes a server's text fit for a message or the history.
-    pub fn sanitize_server_text(&self, text: &str) -> String {
+    pub(crate) fn sanitize_server_text(&self, text: &str) -> String {
         let text = self.bucket.redact(text);
         let printable = text.chars().map(|c| if c.is_control() { ' ' } else { c });
         printable.take(QUOTE_CHARS_MAX).collect()
     }
 
     /// Describes a step outside the workload that failed.
-    pub fn to_client_error(&self, step: &str, error: &RequestError) -> ClientError {
+    pub(crate) fn to_client_error(&self, step: &str, error: &RequestError) -> ClientError {
         let hint = match (error.status(), &self.bucket.credentials) {
             (Some((401 | 403, _)), None) => {
                 "; no credentials were found, so set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"

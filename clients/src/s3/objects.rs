@@ -19,7 +19,7 @@ const NOT_A_LISTING: RequestError = RequestError::Invalid("it is not a complete 
 
 impl BucketClient {
     /// Returns the names, after the run's prefix, of the run's objects that start with `start`.
-    pub async fn list_objects(&mut self, start: &str, page_size: u32) -> Result<Vec<String>, RequestError> {
+    pub(crate) async fn list_objects(&mut self, start: &str, page_size: u32) -> Result<Vec<String>, RequestError> {
         let mut names = Vec::new();
         let mut token = None;
         for _ in 0..PAGES_MAX {
@@ -41,7 +41,7 @@ impl BucketClient {
 
     /// Returns the key in an entry of a listing, without the run's prefix. Everything that is deleted passes through
     /// here, so a server that ignores the prefix cannot make the client delete other objects.
-    pub fn key_without_run_prefix(&self, entry: &str) -> Result<String, RequestError> {
+    pub(crate) fn key_without_run_prefix(&self, entry: &str) -> Result<String, RequestError> {
         let key = xml::first_element_text(entry, "Key").ok_or(NOT_A_LISTING)?;
         let name = key.strip_prefix(&self.bucket.prefix).filter(|name| !name.contains('/'));
         let foreign = RequestError::Invalid("the listing has an object that is not the run's");
@@ -49,7 +49,7 @@ impl BucketClient {
     }
 
     /// Returns a notice about the objects of other runs, from one page of a listing.
-    pub async fn describe_leftover_objects(&mut self, run: &str) -> Option<String> {
+    pub(crate) async fn describe_leftover_objects(&mut self, run: &str) -> Option<String> {
         let directory = self.bucket.prefix.strip_suffix(&format!("{run}-"))?.to_owned();
         let request = Request::for_bucket("GET").query("list-type", "2");
         // The user's permissions may end at the run's own prefix.
@@ -68,7 +68,7 @@ impl BucketClient {
     }
 
     /// Deletes an object. It need not exist.
-    pub async fn delete(&mut self, name: &str) -> Result<(), RequestError> {
+    pub(crate) async fn delete(&mut self, name: &str) -> Result<(), RequestError> {
         match self.send(Request::for_object("DELETE", name)).await {
             Err(error) if error.status() != Some((404, "NoSuchKey")) => Err(error),
             _ => Ok(()),
@@ -76,7 +76,7 @@ impl BucketClient {
     }
 
     /// Deletes the run's objects, and returns how many there were.
-    pub async fn delete_objects(&mut self) -> Result<usize, RequestError> {
+    pub(crate) async fn delete_objects(&mut self) -> Result<usize, RequestError> {
         let names = self.list_objects("", PAGE_SIZE_MAX).await?;
         for name in &names {
             self.delete(name).await?;
@@ -85,7 +85,7 @@ impl BucketClient {
     }
 
     /// Deletes one page of the run's versions and delete markers, and returns how many there were.
-    pub async fn delete_versions(&mut self) -> Result<usize, RequestError> {
+    pub(crate) async fn delete_versions(&mut self) -> Result<usize, RequestError> {
         let request = Request::for_bucket("GET").query("versions", "");
         let page = self.send(request.query("prefix", &self.bucket.prefix)).await?.body;
         xml::first_element_text(&page, "IsTruncated").ok_or(NOT_A_LISTING)?;

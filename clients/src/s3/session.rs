@@ -111,7 +111,7 @@ fn read_error_response(error: RequestError) -> Body {
 }
 
 impl Session {
-    pub fn new(http: BucketClient, shared: Arc<SharedSessionState>) -> Self {
+    pub(crate) fn new(http: BucketClient, shared: Arc<SharedSessionState>) -> Self {
         Self {
             http,
             shared,
@@ -215,7 +215,7 @@ impl Session {
             .list_objects(ELEMENT, page_size)
             .await
             .map_err(read_error_response)?;
-        let element = |name: &String| self.parse_stored_value(name.strip_prefix(ELEMENT).unwrap_or(name));
+        let element = |name: &String| self.parse_stored_value(name.trim_prefix(ELEMENT));
         Ok(names.iter().map(element).collect())
     }
 }

@@ -37,7 +37,7 @@ pub(super) struct Bucket {
 
 impl Bucket {
     /// Reads the settings for the run with this name.
-    pub fn new(endpoint: Endpoint, run: &str, environment: EnvVarLookup<'_>) -> Result<Self, ClientError> {
+    pub(crate) fn new(endpoint: Endpoint, run: &str, environment: EnvVarLookup<'_>) -> Result<Self, ClientError> {
         let url = &endpoint.url;
         url.accept_only(&[
             "endpoint",
@@ -130,7 +130,7 @@ impl Bucket {
     }
 
     /// Removes the credentials from a server's text. Some servers quote them in errors.
-    pub fn redact(&self, text: &str) -> String {
+    pub(crate) fn redact(&self, text: &str) -> String {
         let secrets = self.credentials.iter();
         let secrets = secrets.flat_map(|all| all.token.iter().chain([&all.secret, &all.key]));
         secrets.fold(text.to_owned(), |text, secret| text.replace(secret.expose(), "***"))
@@ -210,7 +210,7 @@ fn parse_ini_section(text: &str, name: &str) -> AwsProfile {
     for line in text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])) {
         if let Some((header, _)) = line.trim().strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             let header = header.trim();
-            is_inside = header.strip_prefix("profile ").unwrap_or(header).trim() == name;
+            is_inside = header.trim_prefix("profile ").trim() == name;
             is_nested = false;
         } else if let Some((key, value)) = line.split_once('=').filter(|_| is_inside) {
             if is_nested && line.starts_with([' ', '\t']) {

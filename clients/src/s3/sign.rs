@@ -30,14 +30,14 @@ pub(super) struct CanonicalRequest<'a> {
 
 impl CanonicalRequest<'_> {
     /// Returns the encoded path and query.
-    pub fn encoded_path_and_query(&self) -> (String, String) {
+    pub(crate) fn encoded_path_and_query(&self) -> (String, String) {
         let pairs = self.query.iter();
         let pairs = pairs.map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, IN_QUERY)));
         (encode_path(self.path), pairs.collect::<Vec<_>>().join("&"))
     }
 
     /// Adds the headers that authenticate the request.
-    pub fn sign(&mut self, credentials: &Credentials, region: &str, now: Timestamp) {
+    pub(crate) fn sign(&mut self, credentials: &Credentials, region: &str, now: Timestamp) {
         let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
         let payload = sha256(self.body);
         self.headers.insert("x-amz-date", time.clone());

@@ -19,9 +19,9 @@ pub(super) enum WriteMethod {
 }
 
 impl WriteMethod {
-    pub const OTHERS: [Self; 2] = [Self::Copy, Self::Multipart];
+    pub(crate) const OTHERS: [Self; 2] = [Self::Copy, Self::Multipart];
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Put => "PUT",
             Self::Copy => "copy",
@@ -37,14 +37,14 @@ pub(super) struct Condition {
 }
 
 impl Condition {
-    pub fn if_match(tag: String) -> Self {
+    pub(crate) fn if_match(tag: String) -> Self {
         Self {
             header: "if-match",
             value: tag,
         }
     }
 
-    pub fn if_absent() -> Self {
+    pub(crate) fn if_absent() -> Self {
         Self {
             header: "if-none-match",
             value: "*".to_owned(),
@@ -53,7 +53,7 @@ impl Condition {
 }
 
 impl Request {
-    pub fn with_condition(self, condition: Option<&Condition>) -> Self {
+    pub(crate) fn with_condition(self, condition: Option<&Condition>) -> Self {
         match condition {
             Some(condition) => self.header(condition.header, &condition.value),
             None => self,
@@ -82,7 +82,7 @@ fn preparation_error(error: RequestError) -> RequestError {
 
 impl BucketClient {
     /// Writes an object. Only the last request of a method changes it, and only that one has the condition.
-    pub async fn write(
+    pub(crate) async fn write(
         &mut self,
         method: WriteMethod,
         name: &str,
@@ -178,7 +178,7 @@ impl BucketClient {
     }
 
     /// Aborts the run's uploads that have not ended.
-    pub async fn abort_uploads(&mut self, uploads: &OpenUploads) -> Result<(), RequestError> {
+    pub(crate) async fn abort_uploads(&mut self, uploads: &OpenUploads) -> Result<(), RequestError> {
         if !uploads.has_started.load(Ordering::SeqCst) {
             return Ok(());
         }

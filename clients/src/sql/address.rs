@@ -33,7 +33,7 @@ pub(super) enum Address {
 }
 
 impl Address {
-    pub fn tcp(host: &str, port: u16) -> Self {
+    pub(crate) fn tcp(host: &str, port: u16) -> Self {
         Self::Tcp {
             host: host.to_owned(),
             dialed: host.to_owned(),
@@ -41,19 +41,19 @@ impl Address {
         }
     }
 
-    pub fn is_socket(&self) -> bool {
+    pub(crate) fn is_socket(&self) -> bool {
         matches!(self, Self::Socket(_))
     }
 
     /// Returns the name of the host, for TLS.
-    pub fn host(&self) -> &str {
+    pub(crate) fn host(&self) -> &str {
         match self {
             Self::Tcp { host, .. } => host,
             Self::Socket(_) => "localhost",
         }
     }
 
-    pub async fn dial(&self, endpoint: &Endpoint) -> io::Result<Stream> {
+    pub(crate) async fn dial(&self, endpoint: &Endpoint) -> io::Result<Stream> {
         match self {
             Self::Tcp { dialed, port, .. } => Ok(Box::new(endpoint.dial(dialed, *port).await?)),
             Self::Socket(path) => {
@@ -115,7 +115,7 @@ pub(super) enum LoginAttempt<T> {
 }
 
 impl CandidateAddresses {
-    pub fn new(addresses: Vec<Address>, timeout: Option<Duration>) -> Self {
+    pub(crate) fn new(addresses: Vec<Address>, timeout: Option<Duration>) -> Self {
         Self {
             addresses,
             timeout,
@@ -124,7 +124,7 @@ impl CandidateAddresses {
     }
 
     /// Calls `log_in` with the index of each address, until one is suitable.
-    pub async fn connect<T, F>(&self, log_in: impl Fn(usize) -> F) -> Result<T, SqlError>
+    pub(crate) async fn connect<T, F>(&self, log_in: impl Fn(usize) -> F) -> Result<T, SqlError>
     where
         F: Future<Output = Result<LoginAttempt<T>, SqlError>>,
     {

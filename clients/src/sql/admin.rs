@@ -22,7 +22,7 @@ pub(super) fn to_client_error(login: &dyn Login, step: &str, error: &SqlError) -
 }
 
 impl AdminConnection<'_> {
-    pub async fn execute_statement(&mut self, step: &str, sql: &str) -> Result<(), ClientError> {
+    pub(crate) async fn execute_statement(&mut self, step: &str, sql: &str) -> Result<(), ClientError> {
         let result = self.wire.query(sql).await;
         result
             .map(drop)
@@ -30,7 +30,7 @@ impl AdminConnection<'_> {
     }
 
     /// Runs statements that the server may reject, and returns its first error.
-    pub async fn try_statements(&mut self, statements: &[String]) -> Result<Option<SqlError>, ClientError> {
+    pub(crate) async fn try_statements(&mut self, statements: &[String]) -> Result<Option<SqlError>, ClientError> {
         for sql in statements {
             match self.wire.query(sql).await {
                 Ok(_) => {}
@@ -42,18 +42,18 @@ impl AdminConnection<'_> {
     }
 
     /// Runs statements that the server may reject, and returns true if it accepts them all.
-    pub async fn accepts_statements(&mut self, statements: &[String]) -> Result<bool, ClientError> {
+    pub(crate) async fn accepts_statements(&mut self, statements: &[String]) -> Result<bool, ClientError> {
         Ok(self.try_statements(statements).await?.is_none())
     }
 
     /// Returns the first value of a query. It is empty if there is no row, or if the server rejects the query.
-    pub async fn optional_value(&mut self, sql: &str) -> Result<String, ClientError> {
+    pub(crate) async fn optional_value(&mut self, sql: &str) -> Result<String, ClientError> {
         let rows = try_query(&mut *self.wire, sql).await;
         let rows = rows.map_err(|error| to_client_error(self.login, "probe the server", &error))?;
         Ok(rows.unwrap_or_default().first_value().to_owned())
     }
 
-    pub async fn measure_round_trip(&mut self) -> Result<Duration, ClientError> {
+    pub(crate) async fn measure_round_trip(&mut self) -> Result<Duration, ClientError> {
         let mut fastest = Duration::MAX;
         for _ in 0..ROUND_TRIP_SAMPLES {
             let sent = Instant::now();
@@ -75,7 +75,10 @@ pub(super) struct FeatureProbe<'a> {
 
 impl FeatureProbe<'_> {
     /// Commits the statements that every workload needs, and returns the server's error if it rejects one.
-    pub async fn try_plain_write(&self, admin: &mut AdminConnection<'_>) -> Result<Option<SqlError>, ClientError> {
+    pub(crate) async fn try_plain_write(
+        &self,
+        admin: &mut AdminConnection<'_>,
+    ) -> Result<Option<SqlError>, ClientError> {
         let row = Row::new(self.table, "plain");
         let mut statements = (self.dialect.begin)(self.level);
         statements.extend([row.insert(self.change), row.update(self.change), row.select(false)]);
@@ -89,7 +92,7 @@ impl FeatureProbe<'_> {
     }
 
     /// Returns the optional statements that the server accepts in a transaction.
-    pub async fn detect_features(&self, admin: &mut AdminConnection<'_>) -> Result<Vec<Feature>, ClientError> {
+    pub(crate) async fn detect_features(&self, admin: &mut AdminConnection<'_>) -> Result<Vec<Feature>, ClientError> {
         let row = Row::new(self.table, "probe");
         let range = Range::containing_row(row);
 

@@ -68,15 +68,15 @@ pub(super) enum Feature {
 
 impl Feature {
     /// The [`Self::PlannerSettings`] that force a bitmap scan and an index scan. Each has its own code for locking.
-    pub const SCAN_SETTINGS: [&str; 2] = [
+    pub(crate) const SCAN_SETTINGS: [&str; 2] = [
         "SET LOCAL enable_seqscan = off; SET LOCAL enable_indexscan = off",
         "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off",
     ];
 
     /// The features with which a row can be inserted or updated.
-    pub const UPSERTS: [Self; 4] = [Self::OnConflict, Self::OnDuplicateKey, Self::Merge, Self::Savepoint];
+    pub(crate) const UPSERTS: [Self; 4] = [Self::OnConflict, Self::OnDuplicateKey, Self::Merge, Self::Savepoint];
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::OnConflict => "ON CONFLICT",
             Self::OnDuplicateKey => "ON DUPLICATE KEY",
@@ -95,7 +95,7 @@ impl Feature {
 
     /// Returns the setting that each transaction starts with. By default, PostgreSQL lets a deadlock block its keys for
     /// a second. The settings are local, because a connection pool would pass those of a session on to other users.
-    pub fn transaction_setting(self) -> Option<&'static str> {
+    pub(crate) fn transaction_setting(self) -> Option<&'static str> {
         match self {
             Self::LockTimeout => Some("SET LOCAL lock_timeout = 100"),
             Self::DeadlockTimeout => Some("SET LOCAL deadlock_timeout = 10"),
@@ -115,7 +115,7 @@ pub(super) enum PromisedConsistency {
 
 impl PromisedConsistency {
     /// Returns the name of the model.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::ReadUncommitted => "read-uncommitted",
             Self::ReadCommitted => "read-committed",
@@ -144,7 +144,7 @@ pub(super) struct DatabaseProduct {
 impl DatabaseProduct {
     /// Describes a server with the weakest usual promises, which are those of MySQL. Its REPEATABLE READ allows lost
     /// updates and read skew in a transaction that writes.
-    pub fn unknown(name: String) -> Self {
+    pub(crate) fn unknown(name: String) -> Self {
         use PromisedConsistency::{ReadCommitted, ReadUncommitted, Serializable};
         Self {
             name,
@@ -156,7 +156,7 @@ impl DatabaseProduct {
         }
     }
 
-    pub fn set_promised_consistency(&mut self, level: Isolation, promise: PromisedConsistency) {
+    pub(crate) fn set_promised_consistency(&mut self, level: Isolation, promise: PromisedConsistency) {
         self.promises[level as usize] = promise;
     }
 }

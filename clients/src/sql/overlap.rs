@@ -13,7 +13,7 @@ pub(super) struct OverlapCounter {
 pub(super) struct OpenTransaction<'a>(&'a OverlapCounter);
 
 impl OverlapCounter {
-    pub fn begin(&self) -> OpenTransaction<'_> {
+    pub(crate) fn begin(&self) -> OpenTransaction<'_> {
         if self.open.fetch_add(1, Ordering::SeqCst) > 0 {
             self.overlapping.fetch_add(1, Ordering::SeqCst);
         }
@@ -21,7 +21,7 @@ impl OverlapCounter {
     }
 
     /// Returns the number of transactions that began while another one was open.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.overlapping.load(Ordering::SeqCst)
     }
 }

@@ -21,12 +21,15 @@ struct WatchedConnection(Box<dyn SqlConnection>, QuotaWatch);
 
 impl QuotaWatch {
     /// Examines the result of a login, and those of all statements on its connection.
-    pub fn watch(&self, login: Result<Box<dyn SqlConnection>, SqlError>) -> Result<Box<dyn SqlConnection>, SqlError> {
+    pub(crate) fn watch(
+        &self,
+        login: Result<Box<dyn SqlConnection>, SqlError>,
+    ) -> Result<Box<dyn SqlConnection>, SqlError> {
         let wire = login.inspect_err(|error| self.examine(error))?;
         Ok(Box::new(WatchedConnection(wire, self.clone())))
     }
 
-    pub fn exhaustion(&self) -> Option<String> {
+    pub(crate) fn exhaustion(&self) -> Option<String> {
         Some(format!("the account has used up a quota: {}; {REMEDY}", self.0.get()?))
     }
 

@@ -55,7 +55,7 @@ fn is_url_flag_set(login: &dyn Login, name: &str) -> Result<bool, ClientError> {
 }
 
 impl SqlService {
-    pub fn open(
+    pub(crate) fn open(
         dialect: &'static Dialect,
         logins: impl Iterator<Item = Result<Box<dyn Login>, ClientError>>,
         options: &Options,

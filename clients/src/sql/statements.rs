@@ -36,7 +36,7 @@ pub(super) enum ValueChange {
 
 impl ValueChange {
     /// Returns the change of a transaction's step, if that is a valid write.
-    pub fn from_step(step: &Value) -> Option<Self> {
+    pub(crate) fn from_step(step: &Value) -> Option<Self> {
         match step[0].as_str()? {
             "append" => Some(Self::Append(step[2].as_i64()?)),
             "w" => Some(Self::Set(step[2].as_i64()?)),
@@ -90,7 +90,7 @@ pub(super) fn create_index(table: &str) -> String {
 
 impl<'a> Row<'a> {
     /// Creates a row that is found by its primary key.
-    pub fn new(table: &'a str, key: &'a str) -> Self {
+    pub(crate) fn new(table: &'a str, key: &'a str) -> Self {
         Self {
             table,
             key,
@@ -99,16 +99,16 @@ impl<'a> Row<'a> {
         }
     }
 
-    pub fn select(self, locks: bool) -> String {
+    pub(crate) fn select(self, locks: bool) -> String {
         let lock = if locks { " FOR UPDATE" } else { "" };
         format!("SELECT val FROM {} WHERE {}{lock}", self.table, self.where_condition())
     }
 
-    pub fn insert(self, change: ValueChange) -> String {
+    pub(crate) fn insert(self, change: ValueChange) -> String {
         self.insert_literal(&change.initial_value_literal())
     }
 
-    pub fn insert_literal(self, value: &str) -> String {
+    pub(crate) fn insert_literal(self, value: &str) -> String {
         format!(
             "INSERT INTO {} (id, sk, val) VALUES ({})",
             self.table,
@@ -116,7 +116,7 @@ impl<'a> Row<'a> {
         )
     }
 
-    pub fn update(self, change: ValueChange) -> String {
+    pub(crate) fn update(self, change: ValueChange) -> String {
         format!(
             "UPDATE {} SET {} WHERE {}",
             self.table,
@@ -125,12 +125,12 @@ impl<'a> Row<'a> {
         )
     }
 
-    pub fn delete(self) -> String {
+    pub(crate) fn delete(self) -> String {
         format!("DELETE FROM {} WHERE {}", self.table, self.where_condition())
     }
 
     /// Returns a statement that inserts or updates the row, if the feature is one.
-    pub fn upsert(self, feature: Feature, change: ValueChange) -> Option<String> {
+    pub(crate) fn upsert(self, feature: Feature, change: ValueChange) -> Option<String> {
         let assignment = self.set_clause(change);
         Some(match feature {
             Feature::OnConflict => format!("{} ON CONFLICT (id) DO UPDATE SET {assignment}", self.insert(change)),
@@ -178,10 +178,10 @@ impl<'a> Row<'a> {
 }
 
 impl<'a> Range<'a> {
-    pub const POSITION_MAX: u8 = 9;
+    pub(crate) const POSITION_MAX: u8 = 9;
 
     /// Returns the range that contains a row.
-    pub fn containing_row(row: Row<'a>) -> Self {
+    pub(crate) fn containing_row(row: Row<'a>) -> Self {
         Self {
             table: row.table,
             prefix: &row.key[..row.key.len().saturating_sub(1)],
@@ -189,7 +189,7 @@ impl<'a> Range<'a> {
     }
 
     /// Returns a query for its rows. The pause comes after the start of the statement, and before its scan.
-    pub fn select(self, pause_ms: Option<u64>, locks: bool) -> String {
+    pub(crate) fn select(self, pause_ms: Option<u64>, locks: bool) -> String {
         let pause = pause_ms.map(|time| format!(" AND EXISTS (SELECT pg_sleep(0.{time:03}) OFFSET 0)"));
         let lock = if locks { " FOR UPDATE" } else { "" };
         format!(
@@ -200,7 +200,7 @@ impl<'a> Range<'a> {
         )
     }
 
-    pub fn insert_if_empty(self, row: Row<'_>, change: ValueChange) -> String {
+    pub(crate) fn insert_if_empty(self, row: Row<'_>, change: ValueChange) -> String {
         format!(
             "INSERT INTO {table} (id, sk, val) SELECT {} FROM (SELECT 1) AS one \
              WHERE NOT EXISTS (SELECT 1 FROM {table} WHERE {})",

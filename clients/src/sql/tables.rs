@@ -35,7 +35,7 @@ pub(super) struct Tables {
 }
 
 impl Tables {
-    pub fn new(options: &Options, schema: Option<&str>) -> Self {
+    pub(crate) fn new(options: &Options, schema: Option<&str>) -> Self {
         let mut tables = Self {
             run: options.name.clone(),
             schema: schema.map(str::to_owned),
@@ -67,13 +67,13 @@ impl Tables {
     }
 
     /// Returns the tables for ranges.
-    pub fn range_tables(&self) -> Vec<String> {
+    pub(crate) fn range_tables(&self) -> Vec<String> {
         let count = self.range_count.get().copied().unwrap_or(0);
         Vec::from_iter((0..count).map(|number| self.range_table(number)))
     }
 
     /// Returns the names of all tables, for the user.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let mut names = self.keys.clone();
         names.extend(match &self.range_tables()[..] {
             [] => None,
@@ -84,17 +84,21 @@ impl Tables {
     }
 
     /// Returns an SQL expression for the name of their schema.
-    pub fn schema_expression(&self, dialect: &Dialect) -> String {
+    pub(crate) fn schema_expression(&self, dialect: &Dialect) -> String {
         let own = self.schema.as_deref().map(quote_literal);
         own.unwrap_or_else(|| dialect.current_schema.to_owned())
     }
 
-    pub fn may_exist(&self) -> bool {
+    pub(crate) fn may_exist(&self) -> bool {
         self.may_exist.load(Ordering::SeqCst)
     }
 
     /// Creates the tables anew, and returns true if they have a secondary index. That of the probe comes last.
-    pub async fn create_all(&self, admin: &mut AdminConnection<'_>, has_ranges: bool) -> Result<bool, ClientError> {
+    pub(crate) async fn create_all(
+        &self,
+        admin: &mut AdminConnection<'_>,
+        has_ranges: bool,
+    ) -> Result<bool, ClientError> {
         if self.may_exist() {
             self.drop_all(admin).await?;
         }
@@ -120,7 +124,7 @@ impl Tables {
     }
 
     /// Creates the table of the probe for this connection only. Returns false if the server does not allow that.
-    pub async fn create_temporary_probe(&self, admin: &mut AdminConnection<'_>) -> Result<bool, ClientError> {
+    pub(crate) async fn create_temporary_probe(&self, admin: &mut AdminConnection<'_>) -> Result<bool, ClientError> {
         let sql = create_table(&self.probe, self.has_lists).replacen("TABLE", "TEMPORARY TABLE", 1);
         admin.accepts_statements(&[sql]).await
     }
@@ -134,7 +138,7 @@ impl Tables {
         admin.accepts_statements(&[create_index(table)]).await
     }
 
-    pub async fn drop_all(&self, admin: &mut AdminConnection<'_>) -> Result<(), ClientError> {
+    pub(crate) async fn drop_all(&self, admin: &mut AdminConnection<'_>) -> Result<(), ClientError> {
         let ranges = (0..self.ranges_started.load(Ordering::SeqCst)).map(|number| self.range_table(number));
         for table in self.keys.iter().chain([&self.probe]).cloned().chain(ranges) {
             admin
@@ -146,7 +150,7 @@ impl Tables {
     }
 
     /// Returns a notice about the tables of other runs. They are never dropped, since such a run may be active.
-    pub async fn describe_leftover_tables(
+    pub(crate) async fn describe_leftover_tables(
         &self,
         admin: &mut AdminConnection<'_>,
         dialect: &Dialect,

@@ -28,7 +28,7 @@ pub(super) enum ReplicationRole {
 }
 
 impl ReplicationRole {
-    pub async fn query_server(dialect: &Dialect, wire: &mut dyn SqlConnection) -> Result<Self, SqlError> {
+    pub(crate) async fn query_server(dialect: &Dialect, wire: &mut dyn SqlConnection) -> Result<Self, SqlError> {
         match is_read_only(dialect, wire).await? {
             true => Ok(Self::ReadOnly),
             false => (dialect.writable_role)(wire).await,
@@ -59,7 +59,7 @@ pub(super) enum WriteRule {
 
 impl WriteRule {
     /// Returns true if the run may write to the server now.
-    pub async fn allows_writes(self, dialect: &Dialect, wire: &mut dyn SqlConnection) -> Result<bool, SqlError> {
+    pub(crate) async fn allows_writes(self, dialect: &Dialect, wire: &mut dyn SqlConnection) -> Result<bool, SqlError> {
         Ok(match self {
             Self::UnlessReadOnly => !is_read_only(dialect, wire).await?,
             Self::UnlessReplica => ReplicationRole::query_server(dialect, wire).await?.may_be_primary(),
@@ -155,6 +155,8 @@ fn choose_primary<'a>(servers: &'a [Server<'a>]) -> Result<&'a Server<'a>, Topol
 
 #[cfg(all(test, feature = "postgres", feature = "mysql"))]
 mod tests {
+    use std::assert_matches;
+
     use super::ReplicationRole::{ReadOnly, Source, Unknown, WritableReplica};
     use super::WriteRule::{IfPromoted, Never, UnlessReadOnly, UnlessReplica};
     use super::*;
@@ -180,10 +182,10 @@ mod tests {
         assert_eq!(write_rules_for_roles(&cluster, &[]).unwrap(), [UnlessReplica; 2]);
 
         for unrelated in [[(Unknown, None); 2], [(Source, Some("a")), (Source, Some("b"))]] {
-            assert!(matches!(
+            assert_matches!(
                 write_rules_for_roles(&unrelated, &[]),
                 Err(TopologyError::Ambiguous(..))
-            ));
+            );
             assert_eq!(
                 write_rules_for_roles(&unrelated, &[1]).unwrap(),
                 [Never, UnlessReadOnly]
@@ -199,17 +201,17 @@ mod tests {
             write_rules_for_roles(&servers, &[]).unwrap(),
             [Never, IfPromoted, UnlessReplica]
         );
-        assert!(matches!(
+        assert_matches!(
             write_rules_for_roles(&servers[..2], &[]),
             Err(TopologyError::OnlyReplicas(_))
-        ));
+        );
     }
 
     #[test]
     fn rejects_read_only_server_declared_as_primary() {
-        assert!(matches!(
+        assert_matches!(
             write_rules_for_roles(&[(ReadOnly, None)], &[0]),
             Err(TopologyError::ReadOnly)
-        ));
+        );
     }
 }

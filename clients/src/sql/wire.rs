@@ -59,7 +59,7 @@ pub(super) struct Rows {
 
 impl Rows {
     /// Returns the first value of the first row, or an empty text.
-    pub fn first_value(&self) -> &str {
+    pub(crate) fn first_value(&self) -> &str {
         self.rows.first().and_then(|row| row.first()).map_or("", String::as_str)
     }
 }
@@ -76,7 +76,7 @@ pub(super) enum SqlError {
 }
 
 impl SqlError {
-    pub fn from_server(code: impl fmt::Display, message: &[u8]) -> Self {
+    pub(crate) fn from_server(code: impl fmt::Display, message: &[u8]) -> Self {
         Self::Server {
             code: sanitize_server_text(&code.to_string()),
             message: sanitize_server_text(&String::from_utf8_lossy(message)),
@@ -84,7 +84,7 @@ impl SqlError {
     }
 
     /// Returns true if the server returned one of these codes.
-    pub fn is_one_of(&self, codes: &[&str]) -> bool {
+    pub(crate) fn is_one_of(&self, codes: &[&str]) -> bool {
         matches!(self, Self::Server { code, .. } if codes.contains(&code.as_str()))
     }
 }

@@ -108,7 +108,7 @@ impl Url {
     ///
     /// # Errors
     /// Returns an error that lists them.
-    pub fn accept_only(&self, names: &[&str]) -> Result<(), UrlError> {
+    pub(crate) fn accept_only(&self, names: &[&str]) -> Result<(), UrlError> {
         let is_known = |own: &str| names.iter().any(|name| is_same_name(own, name));
         match self.parameters().position(|(own, _)| !is_known(own)) {
             Some(index) => {

@@ -46,7 +46,7 @@ impl FromStr for Url {
 
 impl Url {
     fn from_scheme(full_scheme: &str) -> Self {
-        let scheme = full_scheme.strip_prefix("jdbc:").unwrap_or(full_scheme);
+        let scheme = full_scheme.trim_prefix("jdbc:");
         Self {
             scheme: scheme.split('+').next().unwrap_or(scheme).to_owned(),
             user: None,
@@ -97,7 +97,7 @@ impl Url {
         if path.contains(['@', '#']) || has_secret_parameter(path) {
             return Err(UrlError::Encoding);
         }
-        self.path = percent_decode_text(path.strip_prefix('/').unwrap_or(path))?;
+        self.path = percent_decode_text(path.trim_prefix('/'))?;
 
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             // JDBC allows this one without a value.
@@ -123,7 +123,7 @@ impl Url {
 }
 
 fn is_scheme(text: &str) -> bool {
-    let name = text.strip_prefix("jdbc:").unwrap_or(text);
+    let name = text.trim_prefix("jdbc:");
     !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "+_".contains(c))
 }
 

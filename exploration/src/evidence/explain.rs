@@ -48,7 +48,7 @@ pub(super) struct ReportingNode<'a> {
 
 impl ReportingNode<'_> {
     /// Explains an event, or returns what was expected instead.
-    pub fn explain(&self, stamped: &Stamped) -> Result<Explanation, Mismatch> {
+    pub(crate) fn explain(&self, stamped: &Stamped) -> Result<Explanation, Mismatch> {
         match stamped.evidence {
             Evidence::Boot { member, vote, last, .. } => self.explain_boot(member, vote, last),
             Evidence::Vote {

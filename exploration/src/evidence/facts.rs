@@ -67,7 +67,7 @@ pub(super) struct ReportedFacts {
 
 impl ReportedFacts {
     /// Adds an event of a node; `node` is its state before the event.
-    pub fn record_event(&mut self, node: &Node, at: u64, stamped: &Stamped) {
+    pub(crate) fn record_event(&mut self, node: &Node, at: u64, stamped: &Stamped) {
         let own = match stamped.evidence {
             Evidence::Boot { member, .. } => member,
             _ => node.member,
@@ -140,7 +140,7 @@ impl ReportedFacts {
 
     /// Records the end of an incarnation, whose last events may be missing. `next` is the term in which the node
     /// continued.
-    pub fn record_incarnation_end(&mut self, node: &Node, at: u64, next: Option<Term>) {
+    pub(crate) fn record_incarnation_end(&mut self, node: &Node, at: u64, next: Option<Term>) {
         self.lost.push(LostTail {
             member: node.member,
             since: at,
@@ -161,12 +161,12 @@ impl ReportedFacts {
     }
 
     /// Returns the node of a member.
-    pub fn node(&self, member: MemberId) -> Option<NodeId> {
+    pub(crate) fn node(&self, member: MemberId) -> Option<NodeId> {
         self.names.get(&member).copied()
     }
 
     /// Returns the name of a member for display.
-    pub fn member_name(&self, member: MemberId) -> String {
+    pub(crate) fn member_name(&self, member: MemberId) -> String {
         match self.names.get(&member) {
             Some(node) => node.to_string(),
             None => format!("member {member}"),
@@ -174,13 +174,13 @@ impl ReportedFacts {
     }
 
     /// Returns the last entry with which a member stood for election.
-    pub fn candidate_last_entry(&self, term: Term, member: MemberId, by: u64) -> Option<LastEntry> {
+    pub(crate) fn candidate_last_entry(&self, term: Term, member: MemberId, by: u64) -> Option<LastEntry> {
         let (at, last) = self.stood.get(&(term, member))?;
         (*at <= by).then_some(*last)
     }
 
     /// Returns true if a member voted for a candidate.
-    pub fn has_voted(&self, term: Term, candidate: MemberId, voter: MemberId, by: u64) -> bool {
+    pub(crate) fn has_voted(&self, term: Term, candidate: MemberId, voter: MemberId, by: u64) -> bool {
         let votes = self
             .votes
             .get(&(term, candidate))
@@ -190,13 +190,13 @@ impl ReportedFacts {
     }
 
     /// Returns the leader of a term.
-    pub fn leader(&self, term: Term, by: u64) -> Option<MemberId> {
+    pub(crate) fn leader(&self, term: Term, by: u64) -> Option<MemberId> {
         let led = self.led.get(&term)?;
         (led.at <= by).then_some(led.by)
     }
 
     /// Returns the term of an entry in the log of a term's leader; `None` if it is unknown.
-    pub fn term_in_leader_log(&self, leads: Term, index: LogIndex) -> Option<Term> {
+    pub(crate) fn term_in_leader_log(&self, leads: Term, index: LogIndex) -> Option<Term> {
         let log = self.led.get(&leads)?.log.as_ref()?;
         if index < log.next() {
             log.term_ever(index)
@@ -206,17 +206,17 @@ impl ReportedFacts {
     }
 
     /// Returns the index of the entry with which the leader of a term began.
-    pub fn first_index_of_term(&self, leads: Term) -> Option<LogIndex> {
+    pub(crate) fn first_index_of_term(&self, leads: Term) -> Option<LogIndex> {
         Some(self.led.get(&leads)?.log.as_ref()?.next())
     }
 
     /// Returns true if a member ever durably had an entry of a term and all entries before it.
-    pub fn was_durable_on(&self, member: MemberId, term: Term, index: LogIndex, by: u64) -> bool {
+    pub(crate) fn was_durable_on(&self, member: MemberId, term: Term, index: LogIndex, by: u64) -> bool {
         had_reached_index(self.durable.get(&(member, term)), index, by)
     }
 
     /// Returns true if the leader of a term up to `upto` committed this entry.
-    pub fn is_committed(&self, index: LogIndex, term: Term, upto: Term, by: u64) -> bool {
+    pub(crate) fn is_committed(&self, index: LogIndex, term: Term, upto: Term, by: u64) -> bool {
         if term > upto {
             return false;
         }
@@ -228,13 +228,13 @@ impl ReportedFacts {
     }
 
     /// Returns the hash of the log up to an entry, as a node reported it.
-    pub fn chain_hash(&self, index: LogIndex, term: Term) -> Option<Chain> {
+    pub(crate) fn chain_hash(&self, index: LogIndex, term: Term) -> Option<Chain> {
         self.chains.get(&(index, term)).copied()
     }
 
     /// Returns the first time at which an entry of `member` certainly existed: when its leader had it durably or, if
     /// `member` is the leader, when the first follower had.
-    pub fn first_known_time(&self, term: Term, index: LogIndex, member: MemberId) -> Option<u64> {
+    pub(crate) fn first_known_time(&self, term: Term, index: LogIndex, member: MemberId) -> Option<u64> {
         let leader = self.led.get(&term)?.by;
         let counts = |other: MemberId| other != member && (other == leader || leader == member);
         let others = self.durable.iter();
@@ -244,7 +244,7 @@ impl ReportedFacts {
     }
 
     /// Returns a leader of one of these terms that may have committed something which is missing from its evidence.
-    pub fn possible_leader_gap(&self, from: Term, upto: Term, by: u64) -> Option<(MemberId, EvidenceGap)> {
+    pub(crate) fn possible_leader_gap(&self, from: Term, upto: Term, by: u64) -> Option<(MemberId, EvidenceGap)> {
         let leaders = self.led.range(from..=upto.max(from));
         let lacks = leaders.filter_map(|(term, led)| Some((led.by, self.possible_gap(led.by, *term, by)?)));
         lacks.min_by_key(|(_, lack)| *lack)
@@ -252,7 +252,7 @@ impl ReportedFacts {
 
     /// Returns the extent of the missing evidence if a member may have taken an action in a term that it did not
     /// report.
-    pub fn possible_gap(&self, member: MemberId, term: Term, by: u64) -> Option<EvidenceGap> {
+    pub(crate) fn possible_gap(&self, member: MemberId, term: Term, by: u64) -> Option<EvidenceGap> {
         let covers =
             |lost: &&LostTail| lost.member == member && lost.since <= by && (lost.from..=lost.to).contains(&term);
         let since = self.lost.iter().filter(covers).map(|lost| lost.since).max()?;

@@ -34,13 +34,13 @@ const READS_MAX: usize = 4096;
 
 impl Node {
     /// Returns the term of its last vote.
-    pub fn term(&self) -> Term {
+    pub(crate) fn term(&self) -> Term {
         self.vote.map(|vote| vote.term).unwrap_or_default()
     }
 
     /// Returns the configurations that may have been active at the node's last decision. It may have appended a newer
     /// one since.
-    pub fn possible_configurations(&self) -> impl Iterator<Item = &Configuration> {
+    pub(crate) fn possible_configurations(&self) -> impl Iterator<Item = &Configuration> {
         self.configurations
             .iter()
             .rev()
@@ -49,7 +49,7 @@ impl Node {
     }
 
     /// Updates the state with an event.
-    pub fn observe(&mut self, stamped: &Stamped) {
+    pub(crate) fn observe(&mut self, stamped: &Stamped) {
         match &stamped.evidence {
             Evidence::Boot { member, .. } => {
                 let before = mem::take(self);

@@ -2,7 +2,7 @@
 
 /// Appends a number as LEB128: seven bits a byte, the lowest first; the last byte is below 128.
 #[inline]
-pub fn put_varint(out: &mut Vec<u8>, mut number: u64) {
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;
@@ -12,13 +12,13 @@ pub fn put_varint(out: &mut Vec<u8>, mut number: u64) {
 
 /// Appends two bytes, without the call that `extend_from_slice` costs in an incremental build.
 #[inline(always)]
-pub fn put_two_bytes(out: &mut Vec<u8>, [first, second]: [u8; 2]) {
+pub(crate) fn put_two_bytes(out: &mut Vec<u8>, [first, second]: [u8; 2]) {
     out.push(first);
     out.push(second);
 }
 
 /// Appends a number in zigzag encoding, in which small positive and negative numbers are short.
-pub fn put_zigzag(out: &mut Vec<u8>, number: i64) {
+pub(crate) fn put_zigzag(out: &mut Vec<u8>, number: i64) {
     put_varint(out, ((number << 1) ^ (number >> 63)) as u64);
 }
 
@@ -27,14 +27,14 @@ pub fn put_zigzag(out: &mut Vec<u8>, number: i64) {
 /// After an error all reads return zeros, and [`Cursor::first_error`] returns the error. Callers that read many small
 /// items check once, at the end.
 #[derive(Clone, Copy, Debug)]
-pub struct Cursor<'a> {
+pub(crate) struct Cursor<'a> {
     rest: &'a [u8],
     wrong: Option<(&'static str, usize)>,
 }
 
 impl<'a> Cursor<'a> {
     /// Creates a cursor at the beginning of `bytes`.
-    pub fn new(bytes: &'a [u8]) -> Self {
+    pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self {
             rest: bytes,
             wrong: None,
@@ -42,26 +42,26 @@ impl<'a> Cursor<'a> {
     }
 
     /// Returns the number of bytes left.
-    pub fn remaining(&self) -> usize {
+    pub(crate) fn remaining(&self) -> usize {
         self.rest.len()
     }
 
     /// Returns the first error, if any, and the number of bytes left at that point.
     #[inline]
-    pub fn first_error(&self) -> Option<(&'static str, usize)> {
+    pub(crate) fn first_error(&self) -> Option<(&'static str, usize)> {
         self.wrong
     }
 
     /// Records an error at this position.
     #[cold]
-    pub fn record_error(&mut self, what: &'static str) {
+    pub(crate) fn record_error(&mut self, what: &'static str) {
         self.wrong.get_or_insert((what, self.rest.len()));
         self.rest = &[];
     }
 
     /// Reads a byte.
     #[inline]
-    pub fn read_byte(&mut self) -> u8 {
+    pub(crate) fn read_byte(&mut self) -> u8 {
         let Some((byte, rest)) = self.rest.split_first() else {
             self.record_error("unexpected end of the block");
             return 0;
@@ -72,7 +72,7 @@ impl<'a> Cursor<'a> {
 
     /// Reads as many pairs of `tag` and a number of one byte as come next, up to `count`.
     #[inline]
-    pub fn read_tagged_small_numbers(&mut self, tag: u8, count: usize) -> &'a [[u8; 2]] {
+    pub(crate) fn read_tagged_small_numbers(&mut self, tag: u8, count: usize) -> &'a [[u8; 2]] {
         let pairs = self.rest.as_chunks().0;
         let pairs = &pairs[..count.min(pairs.len())];
         let is_other = |pair: &[u8; 2]| u16::from_le_bytes(*pair) & 0x80ff != u16::from(tag);
@@ -82,7 +82,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads `count` bytes.
-    pub fn read_bytes(&mut self, count: u64) -> &'a [u8] {
+    pub(crate) fn read_bytes(&mut self, count: u64) -> &'a [u8] {
         let taken = usize::try_from(count)
             .ok()
             .and_then(|count| self.rest.split_at_checked(count));
@@ -96,7 +96,7 @@ impl<'a> Cursor<'a> {
 
     /// Reads a number written by [`put_varint`].
     #[inline]
-    pub fn read_varint(&mut self) -> u64 {
+    pub(crate) fn read_varint(&mut self) -> u64 {
         match self.rest {
             [byte, rest @ ..] if *byte < 0x80 => {
                 self.rest = rest;
@@ -136,7 +136,7 @@ impl<'a> Cursor<'a> {
 
     /// Reads a number written by [`put_zigzag`].
     #[inline]
-    pub fn read_zigzag(&mut self) -> i64 {
+    pub(crate) fn read_zigzag(&mut self) -> i64 {
         let number = self.read_varint();
         (number >> 1) as i64 ^ -((number & 1) as i64)
     }

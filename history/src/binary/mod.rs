@@ -5,8 +5,8 @@
 //! and a history stays readable after a crash: an incomplete last block is dropped, and [`Reader::truncated`] returns
 //! true. Any other damage is an error that names its byte. Blocks are compressed one by one, if at all.
 //!
-//! The cost of a malicious file is bounded: a block has at most [`BLOCK_BYTES_MAX`] bytes, the strings of an event have
-//! [`crate::jsonl::LINE_BYTES_MAX`] bytes together, an event has [`EVENT_VALUES_MAX`] values, and a value [`DEPTH_MAX`]
+//! The cost of a malicious file is bounded: a block has at most `BLOCK_BYTES_MAX` bytes, the strings of an event have
+//! [`crate::jsonl::LINE_BYTES_MAX`] bytes together, an event has `EVENT_VALUES_MAX` values, and a value [`DEPTH_MAX`]
 //! levels.
 
 use crate::event::CauseCode;
@@ -34,13 +34,13 @@ pub const VERSION: u16 = 1;
 const VERSION_WITH_SETTINGS: u16 = 2;
 
 /// Most bytes of a block, plain or compressed.
-pub const BLOCK_BYTES_MAX: usize = 16 << 20;
+pub(crate) const BLOCK_BYTES_MAX: usize = 16 << 20;
 
 /// Deepest nesting of a value, the same as for JSON.
 pub const DEPTH_MAX: usize = 127;
 
 /// Most values in one event.
-pub const EVENT_VALUES_MAX: usize = 1 << 20;
+pub(crate) const EVENT_VALUES_MAX: usize = 1 << 20;
 
 /// Most members of a block that later events refer to by number.
 const NAMED_MEMBERS_MAX: usize = 64;
@@ -57,48 +57,48 @@ const HEAD_BYTES: usize = MAGIC.len() + 8;
 /// Kinds of blocks.
 mod block {
     /// Uncompressed events.
-    pub const PLAIN: u8 = 1;
+    pub(crate) const PLAIN: u8 = 1;
     /// Events, compressed with deflate.
-    pub const DEFLATED: u8 = 2;
+    pub(crate) const DEFLATED: u8 = 2;
     /// The end, with the number of events.
-    pub const END: u8 = 3;
+    pub(crate) const END: u8 = 3;
     /// The settings of the check, as JSON.
-    pub const SETTINGS: u8 = 4;
+    pub(crate) const SETTINGS: u8 = 4;
 }
 
 /// Kinds of events, in the lower three bits of the first byte.
 mod kind {
-    pub const INVOKE: u8 = 0;
-    pub const OK: u8 = 1;
-    pub const FAIL: u8 = 2;
-    pub const INFO: u8 = 3;
+    pub(crate) const INVOKE: u8 = 0;
+    pub(crate) const OK: u8 = 1;
+    pub(crate) const FAIL: u8 = 2;
+    pub(crate) const INFO: u8 = 3;
     /// Not an operation: JSON, as in a line of JSON Lines.
-    pub const OTHER: u8 = 4;
-    pub const MASK: u8 = 7;
+    pub(crate) const OTHER: u8 = 4;
+    pub(crate) const MASK: u8 = 7;
 }
 
 /// Fields that a completion has, in the upper bits of its first byte.
 mod has {
-    pub const OUTPUT: u8 = 8;
-    pub const REVISION: u8 = 16;
-    pub const TERM: u8 = 32;
-    pub const MEMBER: u8 = 64;
-    pub const CAUSE: u8 = 128;
+    pub(crate) const OUTPUT: u8 = 8;
+    pub(crate) const REVISION: u8 = 16;
+    pub(crate) const TERM: u8 = 32;
+    pub(crate) const MEMBER: u8 = 64;
+    pub(crate) const CAUSE: u8 = 128;
     /// All fields besides the output.
-    pub const EXTRA: u8 = REVISION | TERM | MEMBER | CAUSE;
+    pub(crate) const EXTRA: u8 = REVISION | TERM | MEMBER | CAUSE;
 }
 
 /// Types of values.
 mod tag {
-    pub const NULL: u8 = 0;
-    pub const FALSE: u8 = 1;
-    pub const TRUE: u8 = 2;
-    pub const INT: u8 = 3;
-    pub const TEXT: u8 = 4;
-    pub const LIST: u8 = 5;
-    pub const MAP: u8 = 6;
-    pub const LITERAL: u8 = 7;
-    pub const SET: u8 = 8;
+    pub(crate) const NULL: u8 = 0;
+    pub(crate) const FALSE: u8 = 1;
+    pub(crate) const TRUE: u8 = 2;
+    pub(crate) const INT: u8 = 3;
+    pub(crate) const TEXT: u8 = 4;
+    pub(crate) const LIST: u8 = 5;
+    pub(crate) const MAP: u8 = 6;
+    pub(crate) const LITERAL: u8 = 7;
+    pub(crate) const SET: u8 = 8;
 }
 
 /// Returns the number of a cause code. A new code gets the next number here and an entry in [`CAUSE_CODES`].

@@ -385,7 +385,7 @@ impl Writer<Vec<u8>> {
 
 impl ValueWriter<'_> {
     #[inline]
-    pub fn write_int(&mut self, number: i64) {
+    pub(crate) fn write_int(&mut self, number: i64) {
         match number {
             0..0x40 => put_two_bytes(&mut self.0.block, [tag::INT, (number as u8) << 1]),
             _ => {
@@ -395,24 +395,24 @@ impl ValueWriter<'_> {
         }
     }
 
-    pub fn write_null(&mut self) {
+    pub(crate) fn write_null(&mut self) {
         self.0.block.push(tag::NULL);
     }
 
     /// Starts a list, whose elements must follow.
     #[inline]
-    pub fn begin_list(&mut self, length: u64) {
+    pub(crate) fn begin_list(&mut self, length: u64) {
         self.0.block.push(tag::LIST);
         put_varint(&mut self.0.block, length);
     }
 
     /// Writes a [`Value::Literal`] or a [`Value::Text`].
-    pub fn write_string(&mut self, text: &str, is_literal: bool) -> io::Result<()> {
+    pub(crate) fn write_string(&mut self, text: &str, is_literal: bool) -> io::Result<()> {
         self.0.block.push(if is_literal { tag::LITERAL } else { tag::TEXT });
         self.0.put_text(text)
     }
 
-    pub fn write_value(&mut self, value: &Value) -> io::Result<()> {
+    pub(crate) fn write_value(&mut self, value: &Value) -> io::Result<()> {
         self.0.put_value(value, 0)
     }
 }

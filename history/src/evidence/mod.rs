@@ -363,6 +363,8 @@ pub fn decode_to_end(mut from: impl Read) -> Result<Decoded, DecodeError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn sample_file() -> Vec<u8> {
@@ -397,7 +399,7 @@ mod tests {
         assert_eq!(decode(&bytes[..]).expect("reads"), expected);
         for version in [2, 5] {
             bytes[7] = version;
-            assert!(matches!(decode(&bytes[..]), Err(DecodeError::Magic(_))));
+            assert_matches!(decode(&bytes[..]), Err(DecodeError::Magic(_)));
         }
     }
 
@@ -420,6 +422,6 @@ mod tests {
     fn flipped_bit_fails_decoding() {
         let mut bytes = sample_file();
         bytes[17] ^= 1;
-        assert!(matches!(decode(&bytes[..]), Err(DecodeError::Damaged { frame: 0, .. })));
+        assert_matches!(decode(&bytes[..]), Err(DecodeError::Damaged { frame: 0, .. }));
     }
 }

@@ -1,6 +1,6 @@
 //! What a fault of a run is, in types that can grow.
 //!
-//! [`Fault`] and the step numbers are part of released formats, which cannot gain variants or fields. They store every
+//! [`Fault`] and the step numbers are part of the stored formats. They store every
 //! fault without a kind of its own as [`Fault::Recorded`], and the parts of a walk and the quorum probes under high step
 //! numbers. Only this module knows that encoding.
 

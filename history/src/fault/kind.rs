@@ -64,7 +64,7 @@ macro_rules! kinds {
     ) => {
         /// Kinds of faults, the unit in which schedules are drawn and coverage is counted.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        pub enum FaultKind {
+                pub enum FaultKind {
             $(#[doc = $does] #[serde(rename = $name)] $kind,)*
             /// An action of another tool's nemesis. It cannot be requested, so it is not in [`FaultKind::ALL`].
             #[serde(rename = $last_name)]

@@ -17,7 +17,7 @@ pub use data_directory::{FolderEffect, FolderPart};
 pub(crate) use injected::INNER_STEPS;
 #[doc(hidden)]
 pub use injected::{FaultRole, Injected};
-pub use kind::{Declaration, FaultKind, Needs, ParseFaultKind};
+pub use kind::{FaultKind, Needs};
 
 /// A fault that can be applied to a cluster. Most are undone when their time is over; those that cannot be undone (a
 /// replaced member, a clock that was set) say so.

@@ -30,7 +30,7 @@ pub(super) struct ClientResults {
 }
 
 impl ClientResults {
-    pub fn convert(&mut self, mut event: Event) -> Event {
+    pub(crate) fn convert(&mut self, mut event: Event) -> Event {
         match &mut event {
             Event::Invoke(call) => {
                 self.open.extend(
@@ -93,12 +93,12 @@ impl ClientResults {
     }
 
     /// Returns true if a recorder's inputs have members that no specification reads.
-    pub fn has_other_inputs(&self) -> bool {
+    pub(crate) fn has_other_inputs(&self) -> bool {
         !self.other_inputs.is_empty() && !self.has_other_events
     }
 
     /// Returns a phrase for each of those members, and for each function whose results were dropped.
-    pub fn unchecked(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn unchecked(&self) -> impl Iterator<Item = String> {
         let inputs = self.other_inputs.iter().filter(|_| self.has_other_inputs());
         let results = self.dropped.iter().map(|function| format!("the results of {function}"));
         inputs.map(|name| format!("the input {name:?}")).chain(results)

@@ -33,13 +33,13 @@ pub(super) struct RecordedTime {
 
 impl RecordedTime {
     /// Returns true if this end time is a placeholder, because the operation never returned.
-    pub fn is_unset_end(self, start: Self) -> bool {
+    pub(crate) fn is_unset_end(self, start: Self) -> bool {
         let is_never = self.ns >= NEVER && !matches!(self.clock, TimeNotation::Decimal(1..));
         is_never || self.ns <= 0 && start.ns >= 0 && self.ns < start.ns
     }
 
     /// Returns the largest scale that fits a number without a unit. `None` if it says nothing about the file's scale.
-    pub fn largest_fitting_scale(self) -> Option<u8> {
+    pub(crate) fn largest_fitting_scale(self) -> Option<u8> {
         match self.clock {
             TimeNotation::Bare | TimeNotation::Decimal(0) if self.ns >= NEVER => None,
             TimeNotation::Bare => Some(nanosecond_exponent(self.ns as f64)),
@@ -49,7 +49,7 @@ impl RecordedTime {
     }
 
     /// Returns the nanoseconds in a file whose numbers have this scale.
-    pub fn nanoseconds_at_scale(self, scale: u8) -> i64 {
+    pub(crate) fn nanoseconds_at_scale(self, scale: u8) -> i64 {
         match self.clock {
             TimeNotation::Bare => self.ns.saturating_mul(10_i64.pow(scale.into())),
             TimeNotation::Decimal(own) => self.ns / 10_i64.pow(own.saturating_sub(scale).into()),
@@ -58,7 +58,7 @@ impl RecordedTime {
     }
 
     /// Reads a time; `None` if the value is none. The name of the member may give the unit, in nanoseconds.
-    pub fn parse(value: &Edn, unit_ns: Option<i64>) -> Option<Self> {
+    pub(crate) fn parse(value: &Edn, unit_ns: Option<i64>) -> Option<Self> {
         let known = |ns| Self {
             ns,
             clock: TimeNotation::WithUnit,

@@ -60,7 +60,7 @@ impl AsRef<[u8]> for EncodedEvents {
 
 impl EncodedEvents {
     /// Returns a reader for all events; `path` is for messages.
-    pub fn reader(&self, path: &Path) -> Result<Reader, BinaryError> {
+    pub(crate) fn reader(&self, path: &Path) -> Result<Reader, BinaryError> {
         Reader::new(path, Cursor::new(self.clone()))
     }
 }
@@ -79,7 +79,7 @@ pub(super) struct Encoder {
 
 impl Encoder {
     /// Creates an empty collection.
-    pub fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {
             writer: Writer::new(Vec::new(), Compression::None)?,
             shape: HistoryShape::default(),
@@ -92,7 +92,7 @@ impl Encoder {
     }
 
     /// Adds an event; an error if it is beyond the limits of the format.
-    pub fn add(&mut self, event: &Event) -> io::Result<()> {
+    pub(crate) fn add(&mut self, event: &Event) -> io::Result<()> {
         self.shape.record_event(event);
         self.count_event(event);
         self.writer.write(event)
@@ -109,7 +109,7 @@ impl Encoder {
     }
 
     /// Counts a transaction whose events are generated elsewhere.
-    pub fn count_transaction(&mut self, at: Position, is_committed: bool) {
+    pub(crate) fn count_transaction(&mut self, at: Position, is_committed: bool) {
         self.count += 2;
         self.outcomes.all += 1;
         self.outcomes.ok += u64::from(is_committed);
@@ -126,7 +126,7 @@ impl Encoder {
     }
 
     /// Returns all events, and what they say about their specification.
-    pub fn finish(self) -> io::Result<(EncodedEvents, HistoryShape)> {
+    pub(crate) fn finish(self) -> io::Result<(EncodedEvents, HistoryShape)> {
         let bytes = self.writer.finish()?;
         Ok((
             EncodedEvents {

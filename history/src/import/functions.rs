@@ -26,7 +26,7 @@ pub(super) struct Function {
 
 impl Function {
     /// Returns its name in events, which for a conditional put is `cas`.
-    pub fn name_in_events(&self, is_for_model: bool) -> String {
+    pub(crate) fn name_in_events(&self, is_for_model: bool) -> String {
         match self.usual {
             "cas" if !is_for_model => self.usual.to_owned(),
             _ => self.name.clone(),
@@ -72,7 +72,7 @@ pub(super) struct FunctionTable(Vec<FunctionEntry>);
 impl FunctionTable {
     /// Returns the function that a name or a number stands for; `None` if that is unknown. `porcupine_value` is the
     /// value in an input that has the form of Porcupine's key-value model.
-    pub fn resolve(
+    pub(crate) fn resolve(
         &mut self,
         at: Position,
         recorded: Edn,
@@ -97,26 +97,26 @@ impl FunctionTable {
     }
 
     /// Returns a function that occurred before, unless it has another name in the history than in the file.
-    pub fn find_unrenamed(&self, recorded: &[u8]) -> Option<&str> {
+    pub(crate) fn find_unrenamed(&self, recorded: &[u8]) -> Option<&str> {
         let is_it = |record: &&FunctionEntry| matches!(&record.recorded, Edn::Keyword(name) | Edn::Text(name) if name.as_bytes() == recorded);
         let name = &self.0.iter().find(is_it)?.function.as_ref()?.name;
         (name.as_bytes() == recorded).then_some(name)
     }
 
     /// Returns true if a number occurred whose function is unknown.
-    pub fn has_unnamed(&self) -> bool {
+    pub(crate) fn has_unnamed(&self) -> bool {
         self.0.iter().any(|record| record.function.is_none())
     }
 
     /// Returns true if a function occurred under this name, in the file or in the history.
-    pub fn has_function(&self, name: &str) -> bool {
+    pub(crate) fn has_function(&self, name: &str) -> bool {
         self.0.iter().any(|record| {
             mapping_entry_name(&record.recorded) == name
                 || record.function.as_ref().is_some_and(|function| function.name == name)
         })
     }
 
-    pub fn mapping_entries(&self) -> impl Iterator<Item = MappingEntry> {
+    pub(crate) fn mapping_entries(&self) -> impl Iterator<Item = MappingEntry> {
         self.0.iter().filter_map(|record| {
             Some(MappingEntry {
                 section: Section::Functions,
@@ -127,7 +127,7 @@ impl FunctionTable {
         })
     }
 
-    pub fn ambiguities(&self) -> impl Iterator<Item = Ambiguity> {
+    pub(crate) fn ambiguities(&self) -> impl Iterator<Item = Ambiguity> {
         self.0.iter().filter_map(|record| {
             let name = mapping_entry_name(&record.recorded);
             let (guess, alternatives, problem) = match &record.function {
@@ -151,7 +151,7 @@ impl FunctionTable {
     }
 
     /// Returns a mapping that renames the functions that were kept in an unusual spelling.
-    pub fn canonical_name_mapping(&self, stated: &Mapping) -> Mapping {
+    pub(crate) fn canonical_name_mapping(&self, stated: &Mapping) -> Mapping {
         let mut mapping = Mapping::default();
         for record in &self.0 {
             if let (Edn::Text(name), Some(function)) = (&record.recorded, &record.function)

@@ -102,7 +102,7 @@ fn step_functions(input: &Value) -> Option<impl Iterator<Item = &str>> {
 
 impl HistoryShape {
     /// Takes the next event into account.
-    pub fn record_event(&mut self, event: &Event) {
+    pub(crate) fn record_event(&mut self, event: &Event) {
         if self.functions.len() > FUNCTIONS_MAX {
             return;
         }
@@ -164,7 +164,7 @@ impl HistoryShape {
     }
 
     /// Guesses the specification from all events so far.
-    pub fn guess_specification(&self) -> Guess {
+    pub(crate) fn guess_specification(&self) -> Guess {
         use Guess::{Ask, Certain};
         if self.functions.len() > FUNCTIONS_MAX {
             return Ask(Vec::new());
@@ -260,7 +260,7 @@ impl HistoryShape {
     }
 
     /// Returns the eventually consistent specification of a set or a counter with final reads, and the linearizable one.
-    pub fn eventual_specification(&self) -> Option<(&'static str, &'static str)> {
+    pub(crate) fn eventual_specification(&self) -> Option<(&'static str, &'static str)> {
         match self.guess_specification().certain().filter(|_| self.has_final_reads)? {
             "set" => Some(("g-set", "set")),
             "counter" if self.subtracts => Some(("pn-counter", "counter")),

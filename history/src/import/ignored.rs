@@ -135,7 +135,7 @@ fn hash_of(value: &Edn) -> u64 {
 
 impl IgnoredData {
     /// Records a client's row with its ignored cells.
-    pub fn record_row<'a>(&mut self, context: &RowContext<'_>, cells: impl Iterator<Item = (FieldId, &'a Edn)>) {
+    pub(crate) fn record_row<'a>(&mut self, context: &RowContext<'_>, cells: impl Iterator<Item = (FieldId, &'a Edn)>) {
         let row = context.row;
         self.rows += 1;
         self.invocations += usize::from(row.ending.is_none());
@@ -154,13 +154,13 @@ impl IgnoredData {
     }
 
     /// Records the expected value of a put or a delete.
-    pub fn record_condition(&mut self, at: Position, field: FieldId, expected: &Edn) {
+    pub(crate) fn record_condition(&mut self, at: Position, field: FieldId, expected: &Edn) {
         let (_, _, is_value) = self.condition.get_or_insert((field, at, false));
         *is_value |= !matches!(expected, Edn::Int(_)) && self.written.contains(&hash_of(expected));
     }
 
     /// Records the result of a successful change. `field` is `None` if it is a part of the outcome.
-    pub fn record_result(
+    pub(crate) fn record_result(
         &mut self,
         end: &Row,
         usual: &'static str,
@@ -187,7 +187,7 @@ impl IgnoredData {
     }
 
     /// Returns a phrase for each ignored field that varies.
-    pub fn unchecked(&self, fields: &FieldTable) -> Vec<String> {
+    pub(crate) fn unchecked(&self, fields: &FieldTable) -> Vec<String> {
         let complete = [self.rows, self.invocations, self.rows - self.invocations];
         let varies = |ignored: &IgnoredField| ignored.values.varies || !complete.contains(&ignored.values.count);
         let is_evidence = |(id, ignored): &(&FieldId, &IgnoredField)| {
@@ -221,7 +221,7 @@ impl IgnoredData {
     }
 
     /// Returns the other readings that the data suggests. `has_keys` is true if the operations name their objects.
-    pub fn trials(&self, fields: &FieldTable, has_keys: bool) -> Vec<Trial> {
+    pub(crate) fn trials(&self, fields: &FieldTable, has_keys: bool) -> Vec<Trial> {
         let candidates = |is_candidate: &dyn Fn(&Field, &IgnoredField) -> bool| {
             let all = self.fields.iter().map(|(id, ignored)| (&fields[*id], ignored));
             let found = all.filter(|(field, ignored)| is_candidate(field, ignored));

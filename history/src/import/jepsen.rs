@@ -17,7 +17,8 @@ use super::row::RowParser;
 use super::row_scanner;
 use crate::event::Ending;
 
-pub use super::reading::{Row, RowError, value_of};
+pub(crate) use super::reading::RowError;
+pub use super::reading::{Row, value_of};
 
 /// An error from reading rows.
 #[derive(Debug, thiserror::Error)]
@@ -84,7 +85,7 @@ pub fn row(at: Position, row: Edn) -> Result<Row, RowError> {
 }
 
 /// Returns the ending that a `:type` stands for, or `Some(None)` for an invocation; `None` if the type is unknown.
-pub fn ending_of(name: &str) -> Option<Option<Ending>> {
+pub(crate) fn ending_of(name: &str) -> Option<Option<Ending>> {
     match name {
         "invoke" => Some(None),
         "ok" => Some(Some(Ending::Ok)),

@@ -48,9 +48,9 @@ pub(super) enum Section {
 }
 
 impl Section {
-    pub const ALL: [Self; 4] = [Self::Fields, Self::Functions, Self::Outcomes, Self::Values];
+    pub(crate) const ALL: [Self; 4] = [Self::Fields, Self::Functions, Self::Outcomes, Self::Values];
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Fields => "fields",
             Self::Functions => "functions",
@@ -60,7 +60,7 @@ impl Section {
     }
 
     /// Returns the meanings that an entry can have; empty if it can have any.
-    pub fn allowed_meanings(self) -> Vec<&'static str> {
+    pub(crate) fn allowed_meanings(self) -> Vec<&'static str> {
         match self {
             Self::Fields => FieldRole::ALL.map(FieldRole::name).to_vec(),
             Self::Functions => Vec::new(),

@@ -51,7 +51,7 @@ pub use encoded::EventPositions;
 pub use guess::Guess;
 pub use interpretation::{Ambiguity, Interpretation};
 pub use mapping::{Mapping, MappingError, ReadOptions};
-pub use sessions::SessionFormat;
+pub(crate) use sessions::SessionFormat;
 pub use stream::Stream;
 #[doc(hidden)]
 pub use trial::{Trial, TrialKind};
@@ -171,7 +171,7 @@ fn detect_format(head: &[u8], mapping: &Mapping) -> Option<Format> {
     if head.starts_with(&binary::MAGIC) {
         return Some(Format::Binary);
     }
-    let text = head.strip_prefix(b"\xef\xbb\xbf").unwrap_or(head);
+    let text = head.trim_prefix(b"\xef\xbb\xbf");
     // The reader of the format reports bytes that are not UTF-8.
     let mut text = String::from_utf8_lossy(text);
     if !text.contains('\n') {

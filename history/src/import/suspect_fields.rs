@@ -99,7 +99,13 @@ pub(super) struct PossibleOutcomeTable(BTreeMap<&'static str, FunctionRows>);
 
 impl PossibleOutcomeTable {
     /// Examines the ignored fields of a completion. `function` is its usual name.
-    pub fn record_completion(&mut self, row: &Row, function: &'static str, cells: &RowCells, fields: &FieldTable) {
+    pub(crate) fn record_completion(
+        &mut self,
+        row: &Row,
+        function: &'static str,
+        cells: &RowCells,
+        fields: &FieldTable,
+    ) {
         let is_ok = match row.ending {
             None | Some(Ending::Info) => return,
             Some(ending) => ending == Ending::Ok,
@@ -140,7 +146,7 @@ impl PossibleOutcomeTable {
     }
 
     /// Returns the fields that have suspect values.
-    pub fn possible_outcome_fields(&self, fields: &FieldTable) -> Vec<PossibleOutcomeField> {
+    pub(crate) fn possible_outcome_fields(&self, fields: &FieldTable) -> Vec<PossibleOutcomeField> {
         let mut by_field: BTreeMap<FieldId, Vec<Position>> = BTreeMap::new();
         for of_function in self.0.values() {
             for (

@@ -174,11 +174,12 @@ impl<R: Read> Utf16Decoder<R> {
                 };
             }
             self.raw.extend_from_slice(&chunk[..read]);
-            let unit = |pair: &[u8]| match self.is_little {
-                true => u16::from_le_bytes([pair[0], pair[1]]),
-                false => u16::from_be_bytes([pair[0], pair[1]]),
+            let unit = if self.is_little {
+                u16::from_le_bytes
+            } else {
+                u16::from_be_bytes
             };
-            let mut units: Vec<u16> = self.raw.chunks_exact(2).map(unit).collect();
+            let mut units: Vec<u16> = self.raw.as_chunks().0.iter().copied().map(unit).collect();
             // The first half of a surrogate pair waits for the second.
             units.pop_if(|last| (0xd800..0xdc00).contains(last));
             self.raw.drain(..2 * units.len());

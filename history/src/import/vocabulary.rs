@@ -52,7 +52,7 @@ pub(super) enum FieldRole {
 }
 
 impl FieldRole {
-    pub const ALL: [Self; 27] = [
+    pub(crate) const ALL: [Self; 27] = [
         Self::Client,
         Self::Function,
         Self::Key,
@@ -83,7 +83,7 @@ impl FieldRole {
     ];
 
     /// Returns the role that this one refines, or else itself.
-    pub fn base(self) -> Self {
+    pub(crate) fn base(self) -> Self {
         match self {
             Self::ExpectedOrAbsent => Self::Expected,
             Self::DurationSeconds => Self::Duration,
@@ -92,7 +92,7 @@ impl FieldRole {
     }
 
     /// Returns its name in a mapping.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Client => "client",
             Self::Function => "function",
@@ -125,7 +125,7 @@ impl FieldRole {
     }
 
     /// Returns the role of one of Jepsen's own names.
-    pub fn from_jepsen_name(name: &str) -> Option<Self> {
+    pub(crate) fn from_jepsen_name(name: &str) -> Option<Self> {
         Some(match name {
             "process" => Self::Client,
             "f" => Self::Function,

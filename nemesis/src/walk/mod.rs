@@ -194,7 +194,6 @@ impl<'a> WalkLink<'a> {
     }
 
     /// Returns the node that was upgraded since the last call. The next audit should read all keys on it.
-    #[doc(hidden)]
     pub fn take_upgraded_node(&self) -> Option<NodeId> {
         self.upgraded().take()
     }

@@ -101,7 +101,13 @@ pub(crate) struct WalkPlan {
 
 impl WalkPlan {
     /// `label` tells several walks of one run apart. There must be a member.
-    pub fn new(seed: u64, label: u64, members: Vec<NodeId>, protected: Vec<NodeId>, repertoire: Repertoire) -> Self {
+    pub(crate) fn new(
+        seed: u64,
+        label: u64,
+        members: Vec<NodeId>,
+        protected: Vec<NodeId>,
+        repertoire: Repertoire,
+    ) -> Self {
         let rng = |b| {
             let purpose = Purpose::Nemesis;
             seeded(seed, 0, Stream { purpose, a: label, b })
@@ -121,11 +127,11 @@ impl WalkPlan {
     }
 
     /// Returns true if every opening was part of a round.
-    pub fn has_used_all_openings(&self) -> bool {
+    pub(crate) fn has_used_all_openings(&self) -> bool {
         self.cycles > u32::from(!self.openings.is_empty())
     }
 
-    pub fn next_round(&mut self) -> Round {
+    pub(crate) fn next_round(&mut self) -> Round {
         // A short walk has few rounds, so the openings take turns.
         if self.openings.is_empty() {
             self.draw_openings();
@@ -384,7 +390,7 @@ impl WalkPlan {
     }
 
     /// Moves on, and returns the nodes to cut off. An unknown leader is taken to be the shared node, which has the most data.
-    pub fn advance(&mut self, connect: Connect, leader: Option<NodeId>) -> Vec<NodeId> {
+    pub(crate) fn advance(&mut self, connect: Connect, leader: Option<NodeId>) -> Vec<NodeId> {
         let leader = leader
             .filter(|node| self.connected.contains(node))
             .unwrap_or(self.shared);
@@ -422,12 +428,12 @@ impl WalkPlan {
         candidates
     }
 
-    pub fn shared_node(&self) -> NodeId {
+    pub(crate) fn shared_node(&self) -> NodeId {
         self.shared
     }
 
     /// Follows a change of the members, all of which are connected.
-    pub fn set_members(&mut self, members: Vec<NodeId>) {
+    pub(crate) fn set_members(&mut self, members: Vec<NodeId>) {
         if !members.contains(&self.shared) {
             self.shared = members[0];
         }
@@ -436,7 +442,7 @@ impl WalkPlan {
     }
 
     /// Returns the members in the order in which an operation tries them. Half of the time, the leader is first.
-    pub fn targets(&mut self, leader: Option<NodeId>) -> Vec<NodeId> {
+    pub(crate) fn targets(&mut self, leader: Option<NodeId>) -> Vec<NodeId> {
         let mut nodes = self.members.clone();
         nodes.shuffle(&mut self.nodes);
         let prefers_leader = self.nodes.random_bool(0.5);
@@ -445,7 +451,7 @@ impl WalkPlan {
     }
 
     /// Returns the next fault on a link of `node`. Most are shorter than a failover, so that requests are retried under one leader.
-    pub fn next_flick(&mut self, node: NodeId) -> Flick {
+    pub(crate) fn next_flick(&mut self, node: NodeId) -> Flick {
         let rng = &mut self.nodes;
         let others = Vec::from_iter(self.members.iter().copied().filter(|other| *other != node));
         let other = pick(rng, &others);

@@ -46,7 +46,7 @@ impl Canvas {
     }
 
     /// Adds a hatched rectangle.
-    pub fn hatched(&mut self, [x, y]: [f64; 2], [width, height]: [f64; 2]) {
+    pub(crate) fn hatched(&mut self, [x, y]: [f64; 2], [width, height]: [f64; 2]) {
         let [x, y, width, height] = [x, y, width, height].map(number);
         let _ = write!(
             self.body,
@@ -75,15 +75,6 @@ impl Canvas {
             r#"<polyline class="{class}" points="{}"/>"#,
             points.join(" ")
         );
-    }
-
-    /// Adds dots, all in one element; the line width of the class is their size.
-    pub fn dots(&mut self, class: &str, points: impl IntoIterator<Item = [f64; 2]>) {
-        let mut path = String::new();
-        for [x, y] in points {
-            let _ = write!(path, "M{} {}h0", number(x), number(y));
-        }
-        self.path(class, &path);
     }
 
     /// Adds a path, unless it is empty; the numbers in `data` must come from [`number`].

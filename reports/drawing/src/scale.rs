@@ -1,6 +1,6 @@
 //! Time axes.
 //!
-//! [`LinearAxis`] is the axis of a whole run. [`BrokenAxis`] is the axis of a counterexample: it has one scale, but spans
+//! [`LinearAxis`] is the axis of a whole run. `BrokenAxis` is the axis of a counterexample: it has one scale, but spans
 //! without events, or with nothing but waiting, are replaced by gaps of fixed width. Otherwise three operations of some
 //! milliseconds that are seconds apart would be invisible.
 
@@ -50,7 +50,7 @@ pub fn nice_step(min: u64) -> u64 {
 
 /// A segment of a broken axis.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Segment {
+pub(crate) struct Segment {
     /// The moment at which it begins.
     pub from_ns: u64,
     /// The moment at which it ends.
@@ -65,7 +65,7 @@ pub struct Segment {
 
 /// An axis with one scale and gaps.
 #[derive(Clone, Debug)]
-pub struct BrokenAxis {
+pub(crate) struct BrokenAxis {
     segments: Vec<Segment>,
     units_per_ns: f64,
 }
@@ -82,17 +82,8 @@ const GAP_WIDTH: f64 = 78.0;
 
 impl BrokenAxis {
     /// Creates an axis from `left` to `right` that shows all these intervals; the end of an interval may be unknown.
-    pub fn new(intervals: &[(u64, Option<u64>)], left: f64, right: f64) -> Self {
-        Self::with_unbroken_length(0, intervals, left, right)
-    }
-
-    /// Like [`BrokenAxis::new`], but an interval of up to `length_ns` has no gap.
-    pub(crate) fn with_unbroken_length(
-        length_ns: u64,
-        intervals: &[(u64, Option<u64>)],
-        left: f64,
-        right: f64,
-    ) -> Self {
+    /// An interval of up to `length_ns` has no gap.
+    pub(crate) fn new(length_ns: u64, intervals: &[(u64, Option<u64>)], left: f64, right: f64) -> Self {
         assert!(right > left, "an axis from {left} to {right}");
         let mut points = sorted_times(intervals);
         let from = points.first().copied().unwrap_or(0);
@@ -192,7 +183,7 @@ impl BrokenAxis {
     }
 
     /// Returns the position of a moment; one outside the axis is at its edge.
-    pub fn x(&self, ns: u64) -> f64 {
+    pub(crate) fn x(&self, ns: u64) -> f64 {
         let at = self.segments.partition_point(|segment| segment.to_ns < ns);
         let Some(segment) = self.segments.get(at) else {
             return self.segments[self.segments.len() - 1].right;
@@ -202,22 +193,22 @@ impl BrokenAxis {
     }
 
     /// Returns the segments, in order.
-    pub fn segments(&self) -> &[Segment] {
+    pub(crate) fn segments(&self) -> &[Segment] {
         &self.segments
     }
 
     /// Returns the first moment.
-    pub fn first_ns(&self) -> u64 {
+    pub(crate) fn first_ns(&self) -> u64 {
         self.segments[0].from_ns
     }
 
     /// Returns the last moment.
-    pub fn last_ns(&self) -> u64 {
+    pub(crate) fn last_ns(&self) -> u64 {
         self.segments[self.segments.len() - 1].to_ns
     }
 
     /// Returns the width of a nanosecond, outside of gaps.
-    pub fn units_per_ns(&self) -> f64 {
+    pub(crate) fn units_per_ns(&self) -> f64 {
         self.units_per_ns
     }
 }
@@ -256,7 +247,7 @@ mod tests {
     #[test]
     fn gap_must_not_hide_an_election_or_dwarf_a_long_operation() {
         let is_misleading = |intervals: &[(u64, Option<u64>)], events: &[u64]| {
-            BrokenAxis::new(intervals, 0.0, 1_000.0).is_misleading(intervals, events)
+            BrokenAxis::new(0, intervals, 0.0, 1_000.0).is_misleading(intervals, events)
         };
         let short_operations = [(0, Some(7)), (6_000, Some(6_007))];
         assert!(!is_misleading(&short_operations, &[]));
@@ -269,6 +260,7 @@ mod tests {
     #[test]
     fn axis_has_no_gap_between_nearby_operations() {
         let axis = BrokenAxis::new(
+            0,
             &[(0, Some(2 * MS)), (MS, Some(3 * MS)), (5 * MS, Some(8 * MS))],
             0.0,
             800.0,
@@ -279,7 +271,7 @@ mod tests {
 
     #[test]
     fn axis_has_same_scale_on_both_sides_of_gap() {
-        let axis = BrokenAxis::new(&[(0, Some(2 * MS)), (2_400 * MS, Some(2_404 * MS))], 100.0, 1_000.0);
+        let axis = BrokenAxis::new(0, &[(0, Some(2 * MS)), (2_400 * MS, Some(2_404 * MS))], 100.0, 1_000.0);
         let gaps: Vec<_> = axis.segments().iter().filter(|segment| segment.gap).collect();
         assert_eq!(gaps.len(), 1);
         assert_eq!((gaps[0].from_ns, gaps[0].to_ns), (2 * MS, 2_400 * MS));
@@ -295,6 +287,7 @@ mod tests {
     #[test]
     fn long_wait_gets_axis_gap() {
         let axis = BrokenAxis::new(
+            0,
             &[
                 (0, Some(1_000 * MS)),
                 (400 * MS, Some(402 * MS)),
@@ -313,7 +306,7 @@ mod tests {
     #[test]
     fn axis_handles_single_instant_and_empty_input() {
         for intervals in [vec![], vec![(7, None)], vec![(7 * MS, Some(7 * MS))]] {
-            let axis = BrokenAxis::new(&intervals, 0.0, 100.0);
+            let axis = BrokenAxis::new(0, &intervals, 0.0, 100.0);
             for ns in [0, 7, 7 * MS, u64::MAX] {
                 assert!((0.0..=100.0).contains(&axis.x(ns)), "{intervals:?}: {ns}");
             }
@@ -322,7 +315,7 @@ mod tests {
 
     #[test]
     fn axis_includes_unfinished_operations() {
-        let axis = BrokenAxis::new(&[(0, None), (3 * MS, None), (4 * MS, None)], 0.0, 100.0);
+        let axis = BrokenAxis::new(0, &[(0, None), (3 * MS, None), (4 * MS, None)], 0.0, 100.0);
         assert!(axis.x(0) < axis.x(3 * MS) && axis.x(3 * MS) < axis.x(4 * MS));
     }
 

@@ -16,7 +16,13 @@ const STEPS_MAX: usize = 80;
 /// Draws the states from `top` on, each under the number of its operation if there is room, and otherwise in rows.
 /// `centers` has the position of each operation, by its index in the finding. Returns the lower end. Transactions have
 /// no state.
-pub fn draw(canvas: &mut Canvas, layout: Layout, finding: &Finding, centers: &[Option<[f64; 2]>], top: f64) -> f64 {
+pub(crate) fn draw(
+    canvas: &mut Canvas,
+    layout: Layout,
+    finding: &Finding,
+    centers: &[Option<[f64; 2]>],
+    top: f64,
+) -> f64 {
     if finding.longest_legal.is_empty() && finding.state_before.is_null() {
         return top;
     }
@@ -129,7 +135,7 @@ fn spread_chips_apart(chips: &mut [StateChip], layout: Layout) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::timeline::{LEFT, OPEN_END, WIDE};
+    use crate::timeline::{LEFT, WIDE};
 
     #[test]
     fn state_labels_are_spread_within_bounds() {
@@ -142,6 +148,6 @@ mod tests {
         for pair in chips.windows(2) {
             assert!(pair[0].x + pair[0].width + SPACING <= pair[1].x + 0.001);
         }
-        assert!(chips[3].x + chips[3].width <= OPEN_END + 0.001);
+        assert!(chips[3].x + chips[3].width <= WIDE - 12.0 + 0.001);
     }
 }

@@ -1,7 +1,7 @@
 //! The drawing of a counterexample.
 //!
 //! There is a lane for each client, with its node, and a bar for each operation, to scale, with gaps where nothing
-//! happens ([`BrokenAxis`]). Numbers show the longest legal order, with the state of the object after each step below; ✗
+//! happens (`BrokenAxis`). Numbers show the longest legal order, with the state of the object after each step below; ✗
 //! marks an operation that cannot follow it, with the reason. Indeterminate operations are dashed and open at their
 //! end, failed ones are gray.
 //!
@@ -28,9 +28,6 @@ pub const NARROW: f64 = 372.0;
 /// Left end of the time axis of a wide drawing; the names of clients are to the left of it.
 pub const LEFT: f64 = 150.0;
 
-/// Right end of an operation without an end, in a wide drawing.
-pub const OPEN_END: f64 = WIDE - 12.0;
-
 /// The horizontal layout of a drawing.
 #[derive(Clone, Copy)]
 pub(crate) struct Layout {
@@ -43,7 +40,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    pub fn new(width: f64) -> Self {
+    pub(crate) fn new(width: f64) -> Self {
         let is_narrow = width < 2.0 * NARROW;
         Self {
             left: if is_narrow { 8.0 } else { LEFT },
@@ -162,7 +159,7 @@ fn draw(
     // An operation at fault is never shortened, since its waiting is often the story.
     let guilty = finding.culprits().into_iter().filter_map(|index| intervals.get(index));
     let guilty_ns = guilty.filter_map(|(from, to)| Some((*to)? - from)).max().unwrap_or(0);
-    let axis = BrokenAxis::with_unbroken_length(guilty_ns, &intervals, layout.left + 12.0, layout.end - 38.0);
+    let axis = BrokenAxis::new(guilty_ns, &intervals, layout.left + 12.0, layout.end - 38.0);
     let mut drawing = TimelineDrawing {
         canvas: Canvas::new(name, width),
         layout,

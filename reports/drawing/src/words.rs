@@ -55,7 +55,7 @@ pub fn duration(ns: u64) -> String {
 /// Formats with one decimal place, unless it is zero.
 fn format_one_decimal(ns: u64, unit_ns: f64, unit: &str) -> String {
     let text = format!("{:.1}", ns as f64 / unit_ns);
-    format!("{} {unit}", text.strip_suffix(".0").unwrap_or(&text))
+    format!("{} {unit}", text.trim_suffix(".0"))
 }
 
 /// Formats a number with thousands separators: `12,345`.

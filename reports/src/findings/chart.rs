@@ -34,7 +34,7 @@ pub(super) struct Chart {
 
 impl Chart {
     /// Draws the frame for rows with these names.
-    pub fn new(name: &str, width: f64, (from, to): (u64, u64), report: &Report, names: &[String]) -> Self {
+    pub(crate) fn new(name: &str, width: f64, (from, to): (u64, u64), report: &Report, names: &[String]) -> Self {
         let to = to.max(from.saturating_add(1));
         let right = width - 8.0;
         let scale = LinearAxis::new(from, to, LEFT, right);
@@ -107,17 +107,17 @@ impl Chart {
     }
 
     /// Returns the position of a time; the nearest edge for one outside the picture.
-    pub fn x(&self, ns: u64) -> f64 {
+    pub(crate) fn x(&self, ns: u64) -> f64 {
         self.scale.x(ns.clamp(self.range_ns.0, self.range_ns.1))
     }
 
     /// Returns the middle of a row.
-    pub fn y(&self, row: usize) -> f64 {
+    pub(crate) fn y(&self, row: usize) -> f64 {
         self.top + ROW * (row as f64 + 0.5)
     }
 
     /// Draws a tick for each time in the picture, at most one per unit of width.
-    pub fn draw_ticks(&mut self, class: &str, row: usize, times_ns: impl Iterator<Item = u64>) {
+    pub(crate) fn draw_ticks(&mut self, class: &str, row: usize, times_ns: impl Iterator<Item = u64>) {
         let shown = times_ns.filter(|ns| (self.range_ns.0..=self.range_ns.1).contains(ns));
         let positions: BTreeSet<u32> = shown.map(|ns| self.x(ns).round() as u32).collect();
         let top = number(self.y(row) - MARK);
@@ -126,7 +126,7 @@ impl Chart {
     }
 
     /// Marks a period in red across all rows, explains it below the axis, and returns the picture.
-    pub fn finish(mut self, (from, to): (u64, u64), what: &str) -> String {
+    pub(crate) fn finish(mut self, (from, to): (u64, u64), what: &str) -> String {
         let left = self.x(from);
         let right = self.x(to.max(from));
         let size = [right - left, self.bottom - self.top];

@@ -7,7 +7,7 @@ use tribunal_history::report::RunOutcome;
 use super::view::sanitize_text;
 
 /// Returns the commands, grouped by the directory in which they work.
-pub fn commands_by_directory(report: &Report) -> Vec<TemplateValue> {
+pub(crate) fn commands_by_directory(report: &Report) -> Vec<TemplateValue> {
     let Some(first) = report.commands.first() else {
         return Vec::new();
     };

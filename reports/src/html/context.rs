@@ -33,7 +33,7 @@ const RECORDING_DELAY_NS: u64 = 250_000_000;
 const MARGIN_NS: u64 = 50_000_000;
 
 /// Everything that the page shows.
-pub struct RunData<'a> {
+pub(crate) struct RunData<'a> {
     pub report: &'a Report,
     pub events: &'a [Event],
     pub operations: Vec<Operation>,
@@ -50,7 +50,7 @@ pub struct RunData<'a> {
 }
 
 /// A finding in its run.
-pub struct FindingContext {
+pub(crate) struct FindingContext {
     pub rendered: RenderedFinding,
     pub time_ns: u64,
     /// The range of time that the timeline shows for it.
@@ -68,7 +68,12 @@ pub struct FindingContext {
 }
 
 impl<'a> RunData<'a> {
-    pub fn new(report: &'a Report, events: &'a [Event], traces: &[Option<Sequence>], dir: Option<&Path>) -> Self {
+    pub(crate) fn new(
+        report: &'a Report,
+        events: &'a [Event],
+        traces: &[Option<Sequence>],
+        dir: Option<&Path>,
+    ) -> Self {
         let (operations, inconsistency) = match pair(events) {
             Ok(operations) => (operations, None),
             Err(error) => (Vec::new(), Some(error)),
@@ -100,7 +105,7 @@ impl<'a> RunData<'a> {
     }
 
     /// Returns the index of a finding's operation in the history, if it is from there.
-    pub fn operation_index(&self, drawn: &DrawnOperation) -> Option<usize> {
+    pub(crate) fn operation_index(&self, drawn: &DrawnOperation) -> Option<usize> {
         let index = self.operations.binary_search_by_key(&drawn.invoked, |one| one.invoked);
         index
             .ok()

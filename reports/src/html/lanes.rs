@@ -14,7 +14,7 @@ const CROWDED: usize = 48;
 ///
 /// Once there are as many lanes as `clients`, further processes, such as those of the final reads, also take over the
 /// lanes of processes that ended normally.
-pub fn assign_lanes(operations: &[Operation], clients: usize) -> Vec<usize> {
+pub(crate) fn assign_lanes(operations: &[Operation], clients: usize) -> Vec<usize> {
     let last: BTreeMap<ProcessId, &Operation> = operations.iter().map(|one| (one.process, one)).collect();
     // The first process of each lane.
     let mut firsts: Vec<ProcessId> = Vec::new();

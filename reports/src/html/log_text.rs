@@ -7,14 +7,14 @@ const HIDDEN_FIELDS: [&str; 8] = ["ts", "time", "timestamp", "level", "msg", "me
 
 /// The severity of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Level {
+pub(crate) enum Level {
     Other,
     Warning,
     Error,
 }
 
 /// A log line without its timestamp and colors. A line in JSON starts with its message.
-pub struct ShortLine {
+pub(crate) struct ShortLine {
     pub level: Level,
     pub text: String,
     /// Length of the message at the start of `text`.
@@ -22,7 +22,7 @@ pub struct ShortLine {
 }
 
 impl ShortLine {
-    pub fn parse(line: &str) -> Self {
+    pub(crate) fn parse(line: &str) -> Self {
         let fields = line.starts_with('{').then(|| serde_json::from_str(line).ok());
         fields.flatten().and_then(Self::from_json_fields).unwrap_or_else(|| {
             let text = without_timestamp(&without_colors(line)).to_owned();
@@ -61,7 +61,7 @@ impl ShortLine {
     }
 
     /// Returns the text without the fields of a line in JSON.
-    pub fn message(&self) -> &str {
+    pub(crate) fn message(&self) -> &str {
         &self.text[..self.message_bytes]
     }
 }

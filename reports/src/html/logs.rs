@@ -38,7 +38,7 @@ const NEAR_NS: u64 = 3 * SECOND_NS;
 const LEADER_WORDS: [&str; 5] = ["leader", "master", "primary", "election", "failover"];
 
 /// Phrases with which well-known systems report a new leader.
-pub const NEW_LEADER: [&str; 8] = [
+pub(crate) const NEW_LEADER: [&str; 8] = [
     "became leader",
     "elected leader",
     "new leader",
@@ -51,7 +51,7 @@ pub const NEW_LEADER: [&str; 8] = [
 
 /// A line that is on the page.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub struct ShownLogLine {
+pub(crate) struct ShownLogLine {
     pub time_ns: u64,
     pub node: NodeId,
     /// Its position in the node's log, from 0.
@@ -63,7 +63,7 @@ pub struct ShownLogLine {
 
 /// The logs of all nodes, as far as they fit on the page.
 #[derive(Default)]
-pub struct Logs {
+pub(crate) struct Logs {
     /// The lines, in order of time.
     pub lines: Vec<ShownLogLine>,
     /// Number of lines in the files.
@@ -78,7 +78,7 @@ pub struct Logs {
 impl Logs {
     /// Reads the stamped logs in a run directory, in bounded memory. If they are too long, the lines that are closest
     /// to `findings_ns` and to faults are kept. A log that cannot be read is left out.
-    pub fn read(dir: &Path, report: &Report, findings_ns: &[u64]) -> Self {
+    pub(crate) fn read(dir: &Path, report: &Report, findings_ns: &[u64]) -> Self {
         let quarter = report.run.duration_ns / SECOND_NS / 4;
         let mut logs = Self {
             common_seconds: quarter.clamp(*COMMON_SECONDS.start(), *COMMON_SECONDS.end()) as usize,
@@ -146,7 +146,7 @@ impl Logs {
 
     /// Returns the indexes of the rare lines near `moments_ns` and within `period_ns`, one of each kind, the most
     /// notable first.
-    pub fn notable_line_indexes(
+    pub(crate) fn notable_line_indexes(
         &self,
         moments_ns: &[u64],
         period_ns: &RangeInclusive<u64>,

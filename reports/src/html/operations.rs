@@ -26,7 +26,7 @@ pub struct Annotation {
 }
 
 /// Returns the request and the response in one line, for an operation that no model describes.
-pub fn label(one: &Operation) -> String {
+pub(crate) fn label(one: &Operation) -> String {
     let succeeded = one.ending == Ending::Ok;
     if let Some(steps) = transaction_steps(&one.output).or_else(|| transaction_steps(&one.input)) {
         let steps = steps
@@ -101,7 +101,7 @@ pub fn brief(value: &Value) -> String {
 }
 
 /// Returns all of a value, with a line for each field and for each item of a list of maps or lists.
-pub fn format_in_full(value: &Value) -> String {
+pub(crate) fn format_in_full(value: &Value) -> String {
     if !matches!(value, Value::Map(_)) && !is_nested(value) {
         return words::visible(&value.to_string());
     }
@@ -200,10 +200,10 @@ fn parse_transaction_step(value: &Value) -> Option<&[Value; 3]> {
 }
 
 /// A key that an operation accesses, and the end of the range that it starts, if it does.
-pub type KeyAccess = (String, Option<String>);
+pub(crate) type KeyAccess = (String, Option<String>);
 
 /// Returns the keys in a request, at any depth.
-pub fn accessed_keys(input: &Value) -> Vec<KeyAccess> {
+pub(crate) fn accessed_keys(input: &Value) -> Vec<KeyAccess> {
     let access = |request: &Value| match parse_transaction_step(request) {
         Some([_, key, _]) => Some((key_to_string(key), None)),
         None => Some((
@@ -215,7 +215,7 @@ pub fn accessed_keys(input: &Value) -> Vec<KeyAccess> {
 }
 
 /// Returns the parts of a request that name a key, at any depth.
-pub fn keyed_requests(input: &Value) -> Vec<&Value> {
+pub(crate) fn keyed_requests(input: &Value) -> Vec<&Value> {
     let mut found = Vec::new();
     let mut pending = vec![input];
     while let Some(value) = pending.pop() {

@@ -41,7 +41,7 @@ const VALUE_BYTES: [usize; 2] = [300, 100_000];
 pub type Annotate = fn(&Report, &[Operation]) -> Vec<Annotation>;
 
 /// The timeline's data, as compressed JSON in base64.
-pub struct EncodedTimeline {
+pub(crate) struct EncodedTimeline {
     pub data: String,
     pub details: String,
     /// Number of operations in it.
@@ -83,7 +83,7 @@ struct TimelineDetails {
 }
 
 /// Returns the timeline of a run; `None` if nothing happened over time.
-pub fn encode(run: &RunData<'_>, annotate: Annotate) -> Option<EncodedTimeline> {
+pub(crate) fn encode(run: &RunData<'_>, annotate: Annotate) -> Option<EncodedTimeline> {
     let report = run.report;
     if run.events.is_empty() && report.faults.is_empty() && run.logs.lines.is_empty() {
         return None;

@@ -31,7 +31,7 @@ const TEXT_CHARS_MAX: usize = 4_000;
 const MEASUREMENTS: [&str; 3] = ["sensitivity", "network", "longest-outage"];
 
 /// Returns the data of the template.
-pub fn page_view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) -> TemplateValue {
+pub(crate) fn page_view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) -> TemplateValue {
     let report = run.report;
     let outcome = words::verdict(report);
     let findings = run.findings.iter().enumerate();
@@ -81,7 +81,7 @@ pub fn page_view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) -> Templa
 }
 
 /// Returns the CSS class of a verdict.
-pub fn outcome_css_class(outcome: RunOutcome) -> &'static str {
+pub(crate) fn outcome_css_class(outcome: RunOutcome) -> &'static str {
     match outcome {
         RunOutcome::Pass => "pass",
         RunOutcome::Violation => "violation",
@@ -199,7 +199,7 @@ fn split_probes(report: &Report) -> (Vec<&FaultSummary>, String) {
 }
 
 /// Describes all faults of a run by their number and their kinds.
-pub fn describe_fault_kinds(report: &Report) -> String {
+pub(crate) fn describe_fault_kinds(report: &Report) -> String {
     let (faults, probes) = split_probes(report);
     let mut all = words::plural(faults.len() as u64, "fault");
     // The headline counts only the faults that took effect.
@@ -403,7 +403,7 @@ fn files_by_directory(report: &Report) -> Vec<TemplateValue> {
 }
 
 /// Returns the relative address of a file in the run directory; `None` if the name leads out of it.
-pub fn relative_file_url(file: &str) -> Option<TemplateValue> {
+pub(crate) fn relative_file_url(file: &str) -> Option<TemplateValue> {
     let mut address = "./".to_owned();
     for byte in file.bytes() {
         let _ = match byte {
@@ -417,6 +417,6 @@ pub fn relative_file_url(file: &str) -> Option<TemplateValue> {
 }
 
 /// Limits the length of a text from outside, and makes hidden characters visible. The template escapes it.
-pub fn sanitize_text(text: &str) -> String {
+pub(crate) fn sanitize_text(text: &str) -> String {
     words::visible(&words::clip(text, TEXT_CHARS_MAX))
 }

@@ -201,7 +201,7 @@ fn read_file_prefix(dir: &Path, name: &str, bytes_max: u64) -> Option<String> {
     let mut bytes = Vec::new();
     let file = File::open(within(dir, name).ok()??).ok()?;
     file.take(bytes_max).read_to_end(&mut bytes).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
+    Some(String::from_utf8_lossy_owned(bytes))
 }
 
 fn render_index_page(entries: &[Entry]) -> String {

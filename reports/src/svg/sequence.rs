@@ -22,21 +22,21 @@ const LINE: f64 = 15.0;
 const FONT: f64 = 13.0;
 
 /// Maximum number of steps; the shortest trace to a violation has far fewer.
-pub const STEPS_MAX: usize = 200;
+pub(crate) const STEPS_MAX: usize = 200;
 
 /// Maximum number of nodes; models have fewer.
-pub const NODES_MAX: usize = 9;
+pub(crate) const NODES_MAX: usize = 9;
 
 const TEXT_CHARS_MAX: usize = 400;
 
 /// Returns the drawing as a separate file.
-pub fn standalone_svg(sequence: &Sequence) -> String {
+pub(crate) fn standalone_svg(sequence: &Sequence) -> String {
     let (canvas, height) = draw("sequence", sequence, WIDE, false);
     canvas.standalone(height, LABEL)
 }
 
 /// Returns the drawing for a page; the name must be unique on it.
-pub fn inline_svg(name: &str, sequence: &Sequence, width: f64) -> String {
+pub(crate) fn inline_svg(name: &str, sequence: &Sequence, width: f64) -> String {
     let (canvas, height) = draw(name, sequence, width, true);
     canvas.inline(height, LABEL)
 }

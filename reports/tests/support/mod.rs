@@ -23,7 +23,7 @@ const MS: u64 = 1_000_000;
 const END_NS: u64 = 36_400 * MS;
 
 /// Returns a run with a stale read.
-pub fn failing() -> (Report, Vec<Event>) {
+pub(crate) fn failing() -> (Report, Vec<Event>) {
     let events = Run::new(11, 1).events(true);
     let finding = stale_read(&events);
     let mut report = checked(&events, "2026-11-22T06-20-01Z-11", 11);
@@ -43,19 +43,19 @@ pub fn failing() -> (Report, Vec<Event>) {
 }
 
 /// Returns a run in which everything holds.
-pub fn passing() -> (Report, Vec<Event>) {
+pub(crate) fn passing() -> (Report, Vec<Event>) {
     let events = Run::new(12, 1).events(false);
     (checked(&events, "2026-11-22T06-25-44Z-12", 12), events)
 }
 
 /// Returns a passing run with `times` times the operations.
-pub fn busy(times: u64) -> (Report, Vec<Event>) {
+pub(crate) fn busy(times: u64) -> (Report, Vec<Event>) {
     let events = Run::new(13, times).events(false);
     (checked(&events, "2026-11-22T06-31-08Z-13", 13), events)
 }
 
 /// Returns a run that never started.
-pub fn empty() -> (Report, Vec<Event>) {
+pub(crate) fn empty() -> (Report, Vec<Event>) {
     let report = Report {
         run: RunSummary {
             name: "empty".to_owned(),
@@ -87,7 +87,14 @@ pub fn empty() -> (Report, Vec<Event>) {
 }
 
 /// Returns an operation for a drawing: successful if it has an end, otherwise indeterminate.
-pub fn drawn(process: u32, node: u16, label: &str, seq: u64, from_ns: u64, to_ns: Option<u64>) -> DrawnOperation {
+pub(crate) fn drawn(
+    process: u32,
+    node: u16,
+    label: &str,
+    seq: u64,
+    from_ns: u64,
+    to_ns: Option<u64>,
+) -> DrawnOperation {
     DrawnOperation {
         process: ProcessId(process),
         node: NodeId(node),
@@ -107,7 +114,7 @@ pub fn drawn(process: u32, node: u16, label: &str, seq: u64, from_ns: u64, to_ns
 }
 
 /// Returns a lost write, with an indeterminate and a failed operation next to it.
-pub fn lost_write() -> Finding {
+pub(crate) fn lost_write() -> Finding {
     let mut failed = drawn(9, 3, "cas k7 4 → 6", 14, 12_003 * MS, Some(12_004 * MS));
     failed.ending = Ending::Fail;
     failed.cause = Some(Cause {
@@ -154,7 +161,7 @@ pub fn lost_write() -> Finding {
 }
 
 /// Returns an acknowledgement that no quorum held, with the cluster state.
-pub fn violated_invariant() -> Finding {
+pub(crate) fn violated_invariant() -> Finding {
     let member = |node: u16, holds, note: &str| MemberPicture {
         node: Some(NodeId(node)),
         member: MemberId(0xa0 + u64::from(node)),
@@ -194,7 +201,7 @@ pub fn violated_invariant() -> Finding {
 }
 
 /// Returns a run with many faults close together, some without a proved effect, and a finding with much overlap.
-pub fn crowded() -> (Report, Vec<Event>) {
+pub(crate) fn crowded() -> (Report, Vec<Event>) {
     let (mut report, events) = failing();
     let pattern = report.faults.clone();
     report.faults = (0..14_u32)
@@ -241,10 +248,10 @@ pub fn crowded() -> (Report, Vec<Event>) {
 }
 
 /// Text that tries to break out of its context.
-pub const HOSTILE: &str = "</script></title><img src=x onerror=alert(1)>\"'&{{ 7*7 }}\u{1b}[2J\u{202e}|`";
+pub(crate) const HOSTILE: &str = "</script></title><img src=x onerror=alert(1)>\"'&{{ 7*7 }}\u{1b}[2J\u{202e}|`";
 
 /// Returns the failing run with hostile text wherever a system under test, or a file from elsewhere, can put it.
-pub fn hostile() -> (Report, Vec<Event>) {
+pub(crate) fn hostile() -> (Report, Vec<Event>) {
     let (mut report, mut events) = failing();
     let text = || HOSTILE.to_owned();
     report.run.name = text();
@@ -591,14 +598,7 @@ impl Run {
         let mut events = self.events;
         for (place, event) in events.iter_mut().enumerate() {
             let place = Seq(place as u64);
-            match event {
-                Event::Invoke(e) => e.seq = place,
-                Event::Ok(e) | Event::Fail(e) | Event::Info(e) => e.seq = place,
-                Event::Nemesis(e) => e.seq = place,
-                Event::Node(e) => e.seq = place,
-                Event::Leader(e) => e.seq = place,
-                Event::Phase(e) => e.seq = place,
-            }
+            *event.seq_mut() = place;
         }
         events
     }

@@ -101,7 +101,7 @@ impl PendingDigests {
     }
 
     /// Waits until the manifest is written.
-    pub fn wait_for_manifest(self) -> Result<(), RunError> {
+    pub(crate) fn wait_for_manifest(self) -> Result<(), RunError> {
         let Self(thread, path) = self;
         let result = thread.join();
         result

@@ -19,6 +19,7 @@ const OVERHEAD: Duration = Duration::from_secs(3);
 /// The usual time for the probes of the quorum, or for partial partitions.
 const PROBES: Duration = Duration::from_secs(12);
 
+#[doc(hidden)]
 impl Test {
     /// Returns three lines: what is tested, under which faults, and about how long that takes.
     #[doc(hidden)]

@@ -168,7 +168,7 @@ impl BackendDriver for Config {
             leadership: Leadership::Ignored,
             replica_comparison: ReplicaComparison::Never,
             disk: DiskModel::Unused,
-            // Released reports of Maelstrom tests have this id.
+            // Stored reports of Maelstrom tests have this id.
             final_reads_id: "last-reads",
             ..SystemTraits::new(self.program.display().to_string())
         }

@@ -39,6 +39,7 @@ impl RunConfig {
     }
 }
 
+#[doc(hidden)]
 impl Test {
     /// Creates the test that `config` describes.
     pub(crate) fn new(config: &RunConfig, registry: &Registry, selection: &CallerOptions) -> anyhow::Result<Self> {

@@ -20,7 +20,7 @@ struct Example {
 }
 
 impl SurvivedExceptions {
-    pub fn add(&mut self, run: &RunRecord) {
+    pub(crate) fn add(&mut self, run: &RunRecord) {
         for exception in &run.course.exceptions {
             let kind = exception.kind();
             if let Some(known) = self.0.get_mut(&kind) {
@@ -38,7 +38,7 @@ impl SurvivedExceptions {
         }
     }
 
-    pub fn would_list_run(&self, run: &RunRecord) -> bool {
+    pub(crate) fn would_list_run(&self, run: &RunRecord) -> bool {
         self.0.len() < KINDS_MAX
             && run
                 .course
@@ -47,7 +47,7 @@ impl SurvivedExceptions {
                 .any(|one| !self.0.contains_key(&one.kind()))
     }
 
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let lines = self.0.values().map(|Example { line, dir, runs }| {
             let logs = dir.as_ref().map(|dir| format!("; logs in {dir}")).unwrap_or_default();
             format!("{line} (in {}{logs})", plural(*runs, "run"))

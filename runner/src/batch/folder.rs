@@ -22,7 +22,7 @@ pub(super) const PLAN_FILE: &str = "campaign.json";
 pub(super) const LOG_FILE: &str = "runs.jsonl";
 
 /// Name of the directory with the run directories that are kept.
-pub const RUNS_DIR: &str = "runs";
+pub(crate) const RUNS_DIR: &str = "runs";
 
 /// Largest number of shards of a campaign.
 pub const SHARDS_MAX: u64 = 10_000;
@@ -185,7 +185,7 @@ pub(crate) fn truncate_torn_line(log: &mut File) -> io::Result<()> {
 ///
 /// # Errors
 /// If there is no plan, or it cannot be read.
-pub fn load_plan(path: &Path) -> Result<CampaignPlan, FolderError> {
+pub(crate) fn load_plan(path: &Path) -> Result<CampaignPlan, FolderError> {
     let mut plan = CampaignPlan::load_within(path, PLAN_FILE).map_err(|source| FolderError::Foreign {
         path: path.to_owned(),
         source,
@@ -344,7 +344,7 @@ pub(crate) fn stays_inside_directory(dir: &str) -> bool {
 ///
 /// # Errors
 /// If the directory does not exist, is behind a link, or cannot be written.
-pub fn copy_run(from: &Path, to: &Path, dir: &str) -> Result<(), FolderError> {
+pub(crate) fn copy_run(from: &Path, to: &Path, dir: &str) -> Result<(), FolderError> {
     for folder in [from, to] {
         if file::is_linked(folder, Path::new(dir)) {
             return Err(symlink_error(&folder.join(dir)));
@@ -385,6 +385,8 @@ pub(super) fn symlink_error(path: &Path) -> FolderError {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tribunal_history::campaign::CampaignCase;
     use tribunal_history::report::RunOutcome;
 
@@ -434,10 +436,7 @@ mod tests {
         let path = folder.path().join("out");
         let mut first = Folder::open(&path, &mut plan(1)).expect("a new folder");
         first.append(&crate::batch::earlier::read_run(&run(1))).expect("writes");
-        assert!(matches!(
-            Folder::open(&path, &mut plan(1)),
-            Err(FolderError::Busy { .. })
-        ));
+        assert_matches!(Folder::open(&path, &mut plan(1)), Err(FolderError::Busy { .. }));
         first.log.write_all(b"{\"format\":\"tribunal-camp").expect("writes");
         drop(first);
         assert_eq!(seeds(&path, &plan(1)), (vec![1], Vec::new()));
@@ -457,7 +456,7 @@ mod tests {
     fn missing_lock_support_is_not_reported_as_lock_contention() {
         let paths = [Path::new("out"), Path::new("out/runs.jsonl")];
         let why = |error| lock_error(error, paths[0], paths[1]);
-        assert!(matches!(why(TryLockError::WouldBlock), FolderError::Busy { .. }));
+        assert_matches!(why(TryLockError::WouldBlock), FolderError::Busy { .. });
         let error = why(TryLockError::Error(io::ErrorKind::Unsupported.into())).to_string();
         assert!(error.starts_with("out/runs.jsonl: unsupported"), "{error}");
     }
@@ -469,7 +468,7 @@ mod tests {
         let error = Folder::open(&folder.path().join("out"), &mut plan(2)).expect_err("another block");
         assert!(error.to_string().contains("its seed block is 1"), "{error}");
         let error = Folder::open(folder.path(), &mut plan(1)).expect_err("it has a folder in it");
-        assert!(matches!(error, FolderError::Taken { .. }), "{error}");
+        assert_matches!(error, FolderError::Taken { .. }, "{error}");
         assert!(load_plan(folder.path()).is_err());
     }
 

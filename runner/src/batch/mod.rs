@@ -19,4 +19,4 @@ mod totals;
 #[cfg(feature = "bundled")]
 pub(crate) use self::executor::{Batch, FinishedTest, TestSource};
 pub use self::executor::{StopRule, in_turn};
-pub use self::totals::Totals;
+pub(crate) use self::totals::Totals;

@@ -10,10 +10,10 @@ use crate::config::settings::secrets::redact_value;
 pub(crate) const CASES_MAX: u64 = 10_000;
 
 /// Largest number of runs in a campaign: more would be a mistake in the file.
-pub const RUNS_MAX: u64 = 1_000_000;
+pub(crate) const RUNS_MAX: u64 = 1_000_000;
 
 /// A run of a campaign: the index of its case, and its seed.
-pub type Planned = (usize, u64);
+pub(crate) type Planned = (usize, u64);
 
 /// Returns the runs of a campaign that belong to this shard: every case with its first seed, then with its second, and
 /// so on, so that a budget cuts seeds and not cases.

@@ -24,7 +24,7 @@ pub(super) struct Chances {
 }
 
 impl Chances {
-    pub fn add(&mut self, run: &RunRecord) {
+    pub(crate) fn add(&mut self, run: &RunRecord) {
         if run.has_verdict() && !run.course.is_cut_short {
             let checked = run
                 .properties
@@ -37,7 +37,7 @@ impl Chances {
     }
 
     /// Returns the number for a failure. A case proves no fix if it has lost its faults, or has a gap such as a missing disk.
-    pub fn of(&self, failure: &SeenFailure, case: &CaseSummary) -> u64 {
+    pub(crate) fn of(&self, failure: &SeenFailure, case: &CaseSummary) -> u64 {
         let (_, faults) = FailureId::with_faults(&failure.id);
         let had_faults = !["", "all"].contains(&faults) && !faults.starts_with("none");
         let lacks_faults = had_faults && case.flags.iter().any(|flag| flag == "--nemesis=none");

@@ -49,7 +49,7 @@ struct LineResults {
 
 impl RunRecord {
     /// Returns the record of a test that was run with these faults.
-    pub fn new(test: RenderedTest, faults: &str, command: String) -> Self {
+    pub(crate) fn new(test: RenderedTest, faults: &str, command: String) -> Self {
         let mut record = Self {
             system: test.report.run.system.clone(),
             outcome: test.report.verdict.outcome,
@@ -68,7 +68,7 @@ impl RunRecord {
         }
     }
 
-    pub fn of_test(test: &Test, rendered: RenderedTest) -> Self {
+    pub(crate) fn of_test(test: &Test, rendered: RenderedTest) -> Self {
         let mut run = Self::new(rendered, &test.spec.record.fault_list, test.command());
         // Baselines and `[[accepted]]` know a file without a `name` by its directory.
         if let Some(file) = test.backend.system_file().filter(|file| file.name != run.system) {
@@ -78,7 +78,7 @@ impl RunRecord {
     }
 
     /// Creates the record of a run without a report.
-    pub fn of_harness_error(why: &str) -> Self {
+    pub(crate) fn of_harness_error(why: &str) -> Self {
         Self {
             case: 0,
             seed: 0,
@@ -103,7 +103,7 @@ impl RunRecord {
     }
 
     /// Adds a failure of `test`, with an ID that ends with `faults`.
-    pub fn add_failure(&mut self, failure: &TestFailure, test: &RenderedTest, faults: &str) {
+    pub(crate) fn add_failure(&mut self, failure: &TestFailure, test: &RenderedTest, faults: &str) {
         let finding = failure.finding.and_then(|index| test.report.findings.get(index));
         let property = finding.map_or(failure.id.property(), |finding| &finding.property);
         let sentence = finding.map(|finding| finding.sentence.clone()).or_else(|| {
@@ -130,14 +130,14 @@ impl RunRecord {
     }
 
     /// Returns true if the test has said whether the system is correct, as far as it got.
-    pub fn has_verdict(&self) -> bool {
+    pub(crate) fn has_verdict(&self) -> bool {
         matches!(
             self.outcome,
             RunOutcome::Pass | RunOutcome::Violation | RunOutcome::InsufficientCoverage
         )
     }
 
-    pub fn to_campaign_run(&self) -> CampaignRun {
+    pub(crate) fn to_campaign_run(&self) -> CampaignRun {
         CampaignRun {
             case: self.case,
             seed: self.seed,

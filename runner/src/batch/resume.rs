@@ -202,6 +202,8 @@ impl Results {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::batch::summary::tests::{plan, run, summary};
 
@@ -270,6 +272,6 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let _running = with_one_result(dir.path());
         let second = Results::start(dir.path(), plan(&[]), None, Reuse::Nothing);
-        assert!(matches!(second, Err(FolderError::Busy { .. })), "{second:?}");
+        assert_matches!(second, Err(FolderError::Busy { .. }));
     }
 }

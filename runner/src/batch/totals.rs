@@ -7,7 +7,7 @@ use itertools::Itertools as _;
 use tribunal_history::report::RunOutcome;
 use tribunal_reports::plural;
 
-use crate::verdict::outcome::{PropertySum, combine};
+use crate::verdict::outcome::combine;
 
 /// The number of tests with each outcome.
 #[derive(Clone, Debug, Default)]
@@ -37,13 +37,6 @@ impl Totals {
     /// Returns the outcome of different tests, each of which has to pass.
     pub fn outcome(&self) -> RunOutcome {
         combine(self.outcomes())
-    }
-
-    /// Returns the outcome of repetitions of one test, as far as it is known without their properties.
-    pub fn outcome_of_repetitions(&self) -> RunOutcome {
-        let mut sum = PropertySum::default();
-        self.outcomes().for_each(|outcome| sum.add_repetition(outcome, &[]));
-        sum.outcome()
     }
 
     fn outcomes(&self) -> impl Iterator<Item = RunOutcome> {
@@ -90,16 +83,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pass_outweighs_insufficient_coverage_only_among_repetitions() {
+    fn a_pass_does_not_outweigh_the_insufficient_coverage_of_another_test() {
         let mut totals = Totals::default();
         for (added, expected) in [
-            (InsufficientCoverage, [InsufficientCoverage; 2]),
-            (Pass, [InsufficientCoverage, Pass]),
-            (Violation, [Violation; 2]),
-            (HarnessError, [Violation; 2]),
+            (InsufficientCoverage, InsufficientCoverage),
+            (Pass, InsufficientCoverage),
+            (Violation, Violation),
+            (HarnessError, Violation),
         ] {
             totals.add(Some(added));
-            assert_eq!([totals.outcome(), totals.outcome_of_repetitions()], expected);
+            assert_eq!(totals.outcome(), expected);
         }
     }
 }

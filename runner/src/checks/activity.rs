@@ -50,26 +50,26 @@ struct OpenOperation {
 }
 
 impl ClientActivity {
-    pub fn new(roles: &FunctionRoles) -> Self {
+    pub(crate) fn new(roles: &FunctionRoles) -> Self {
         Self {
             roles: roles.clone(),
             ..Self::default()
         }
     }
 
-    pub fn from_events(events: &[Event], roles: &FunctionRoles) -> Self {
+    pub(crate) fn from_events(events: &[Event], roles: &FunctionRoles) -> Self {
         let mut activity = Self::new(roles);
         events.iter().for_each(|event| activity.add(event));
         activity
     }
 
     /// Returns the nodes that served an operation in a phase.
-    pub fn serving_nodes(&self, phase: Phase) -> Vec<NodeId> {
+    pub(crate) fn serving_nodes(&self, phase: Phase) -> Vec<NodeId> {
         let served = self.served.get(&phase);
         served.into_iter().flatten().copied().collect()
     }
 
-    pub fn add(&mut self, event: &Event) {
+    pub(crate) fn add(&mut self, event: &Event) {
         self.outages.add(event, &self.roles);
         self.responses.add(event, &self.roles);
         match event {
@@ -138,7 +138,7 @@ impl ClientActivity {
                     self.bypassed.insert(event.node);
                 }
             }
-            Event::Nemesis(_) | Event::Leader(_) => {}
+            _ => {}
         }
     }
 }

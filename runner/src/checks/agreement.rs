@@ -29,7 +29,7 @@ use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Time limit of a request while clients work. A member answers in milliseconds; one that does not is paused, cut off
 /// or down, and is left out.
-pub const ANSWER_WITHIN: Duration = Duration::from_millis(300);
+pub(crate) const ANSWER_WITHIN: Duration = Duration::from_millis(300);
 
 /// Interval between comparisons while clients work: at most a few hundred requests lie between the last time that the
 /// members agreed and the first time that they differ.
@@ -317,7 +317,7 @@ async fn connect<C: Client>(client: &mut C, node: NodeId, within: Duration) -> O
 
 impl Agreement {
     /// Merges the result of a later comparison into this one.
-    pub fn and(self, later: Self) -> Self {
+    pub(crate) fn and(self, later: Self) -> Self {
         Self {
             compared: self.compared + later.compared,
             revision: self.revision.max(later.revision),
@@ -358,7 +358,7 @@ impl Agreement {
 impl Difference {
     /// Returns the first key that differs between the members, with the entry of each member; `None` for a member
     /// without the key.
-    pub fn key(&self) -> Option<(String, BTreeMap<NodeId, Option<&KeyValue>>)> {
+    pub(crate) fn key(&self) -> Option<(String, BTreeMap<NodeId, Option<&KeyValue>>)> {
         let keys = self.held.values().flat_map(|held| &held.kvs).map(|kv| &kv.key);
         let keys: BTreeSet<&Bytes> = keys.collect();
         let of = |key: &Bytes| -> BTreeMap<NodeId, Option<&KeyValue>> {
@@ -373,7 +373,7 @@ impl Difference {
     }
 
     /// Returns the finding for a difference that no request could be blamed for.
-    pub fn finding(&self) -> Finding {
+    pub(crate) fn finding(&self) -> Finding {
         let when = format!("{:.3} s", self.seen.as_secs_f64());
         let sentence = format!(
             "The replicas diverged: {} (compared at revision {} at {when}).",
@@ -388,7 +388,7 @@ impl Difference {
     }
 
     /// Describes the contents of each member, in a sentence without a full stop.
-    pub fn sentence(&self) -> String {
+    pub(crate) fn sentence(&self) -> String {
         let Some((key, held)) = self.key() else {
             let is_one = self.held.values().map(|held| held.newest).all_equal();
             let mut each = self.held.iter().map(|(node, held)| match is_one {
@@ -437,7 +437,7 @@ fn is_same_value(entries: &BTreeMap<NodeId, Option<&KeyValue>>) -> bool {
 }
 
 /// Lists the nodes by what they hold, such as `17 on n1, but 4 on n2 and n3`.
-pub fn grouped_by(each: impl Iterator<Item = (NodeId, String)>) -> String {
+pub(crate) fn grouped_by(each: impl Iterator<Item = (NodeId, String)>) -> String {
     let mut groups: Vec<(String, Vec<String>)> = Vec::new();
     for (node, what) in each {
         match groups.iter_mut().find(|(known, _)| *known == what) {

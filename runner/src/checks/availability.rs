@@ -48,7 +48,7 @@ struct Outage {
 }
 
 impl WriteTimeline {
-    pub fn add(&mut self, event: &Event, roles: &FunctionRoles) {
+    pub(crate) fn add(&mut self, event: &Event, roles: &FunctionRoles) {
         let now = event.time_ns();
         match event {
             Event::Phase(event) => {
@@ -85,13 +85,13 @@ impl WriteTimeline {
                     self.current = Some(Outage::starting_at(now));
                 }
             }
-            Event::Nemesis(_) | Event::Node(_) | Event::Leader(_) => {}
+            _ => {}
         }
     }
 
     /// Returns the outages up to the time at which the clients stopped sending. After that, one request that waits for
     /// its timeout would look like an outage.
-    pub fn until(&self, clients_stopped: Option<Duration>) -> Self {
+    pub(crate) fn until(&self, clients_stopped: Option<Duration>) -> Self {
         let observed_ns = 0..clients_stopped.map_or(u64::MAX, nanos);
         let outages = self.outages.iter().map(|outage| Outage {
             span_ns: overlap(&outage.span_ns, &observed_ns),
@@ -118,7 +118,7 @@ impl WriteTimeline {
 
     /// Returns the measurement of the longest outage, unless no write was ever acknowledged. Partial partitions follow
     /// the workload, so their outages are not part of it. Nor is an upgrade for which the clients have paused.
-    pub fn longest_outage(
+    pub(crate) fn longest_outage(
         &self,
         faults: &[FaultSummary],
         has_partial_partitions: bool,
@@ -207,7 +207,7 @@ pub(crate) struct AvailabilityCheck<'a> {
 
 impl AvailabilityCheck<'_> {
     /// Returns the property itself, and the one that says whether a fault was long enough to test it.
-    pub fn properties(&self, writes: &WriteTimeline) -> [Assessed; 2] {
+    pub(crate) fn properties(&self, writes: &WriteTimeline) -> [Assessed; 2] {
         let limit = humantime::format_duration(self.limit);
         let periods = self.minority_fault_periods();
         let outages = writes.outages.iter().cartesian_product(&periods);
@@ -282,7 +282,7 @@ impl AvailabilityCheck<'_> {
     }
 
     /// Returns the property that writes succeed within the limit although every link is slow.
-    pub fn slow_links_property(&self, writes: &WriteTimeline) -> Assessed {
+    pub(crate) fn slow_links_property(&self, writes: &WriteTimeline) -> Assessed {
         let limit = humantime::format_duration(self.limit);
         let longest = writes
             .outages

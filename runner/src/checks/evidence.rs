@@ -15,7 +15,7 @@ use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Id of the property that acknowledged writes were durable on a majority.
-pub const ACKNOWLEDGED: &str = BuiltInProperty::QuorumDurability.id();
+pub(crate) const ACKNOWLEDGED: &str = BuiltInProperty::QuorumDurability.id();
 
 pub(crate) fn check_acknowledged_writes(dir: &Path) -> (Assessed, Option<Finding>) {
     let (assessment, finding) = match read_folder(&dir.join("evidence")) {
@@ -63,7 +63,7 @@ fn assess_durability_proof(proof: &Proof) -> Assessment {
 
 /// The evidence of a run on processes.
 #[derive(Clone, Debug, Default)]
-pub struct RunEvidence {
+pub(crate) struct RunEvidence {
     /// The evidence of each incarnation of each node, in order.
     pub lives: Vec<IncarnationEvents>,
     /// Files that end in the middle of an event, after a crash or because they were truncated.
@@ -74,7 +74,7 @@ pub struct RunEvidence {
 ///
 /// # Errors
 /// If a file is missing, damaged or of another run; the message is for people.
-pub fn read_folder(folder: &Path) -> Result<RunEvidence, String> {
+pub(crate) fn read_folder(folder: &Path) -> Result<RunEvidence, String> {
     let unreadable = |error| format!("cannot read {}: {error}", folder.display());
     let mut by_node: BTreeMap<(NodeId, Incarnation), IncarnationEvents> = BTreeMap::new();
     let mut cut = Vec::new();

@@ -20,7 +20,7 @@ pub(crate) struct FollowerReads {
 }
 
 impl FollowerReads {
-    pub fn add(&mut self, other: Self) {
+    pub(crate) fn add(&mut self, other: Self) {
         self.sent += other.sent;
         self.served += other.served;
         self.serving_nodes.extend(other.serving_nodes);

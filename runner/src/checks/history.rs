@@ -27,7 +27,7 @@ pub(crate) struct CheckedHistory<'a> {
 
 impl<'a> CheckedHistory<'a> {
     /// Applies every check of a run to a history that is held in memory.
-    pub fn check_in_memory(spec: &RunSpec, events: &'a [Event]) -> Self {
+    pub(crate) fn check_in_memory(spec: &RunSpec, events: &'a [Event]) -> Self {
         let history = History::new(events, &spec.checks.options).with_sensitivity(spec.measures_sensitivity());
         let results = run_checks(spec, &history);
         Self::new(
@@ -39,7 +39,12 @@ impl<'a> CheckedHistory<'a> {
     }
 
     /// Combines a history that is held in memory with the results of its checks.
-    pub fn new(spec: &RunSpec, events: &'a [Event], counts: Vec<FunctionCounts>, results: Vec<CheckResult>) -> Self {
+    pub(crate) fn new(
+        spec: &RunSpec,
+        events: &'a [Event],
+        counts: Vec<FunctionCounts>,
+        results: Vec<CheckResult>,
+    ) -> Self {
         Self {
             events,
             activity: ClientActivity::from_events(events, &spec.clients.roles),

@@ -40,7 +40,7 @@ pub(crate) struct Recovery<'a> {
 
 impl Recovery<'_> {
     /// Returns the property that the nodes serve again within the bound, and then return every key.
-    pub fn assess(self) -> Assessed {
+    pub(crate) fn assess(self) -> Assessed {
         let Self {
             bound,
             seen,

@@ -115,11 +115,11 @@ fn node_loads(
 
 impl MachineLoad {
     /// Reads the machine's CPU pressure, and adds a sample for the time since the last call.
-    pub fn sample(&self, time_ns: u64, threads: NodeThreads) {
+    pub(crate) fn sample(&self, time_ns: u64, threads: NodeThreads) {
         self.add_sample(time_ns, total_pressure(), threads);
     }
 
-    pub fn add_sample(&self, time_ns: u64, pressure: Option<Duration>, threads: NodeThreads) {
+    pub(crate) fn add_sample(&self, time_ns: u64, pressure: Option<Duration>, threads: NodeThreads) {
         let record = &mut *lock(&self.0);
         if let Some(last) = record.last.take().filter(|last| last.time_ns < time_ns) {
             let length = Duration::from_nanos(time_ns - last.time_ns);
@@ -138,13 +138,13 @@ impl MachineLoad {
     }
 
     /// Records that Tribunal itself could not run for `stall`, which may be zero, until `time_ns`.
-    pub fn add_stall(&self, time_ns: u64, stall: Duration) {
+    pub(crate) fn add_stall(&self, time_ns: u64, stall: Duration) {
         let span_ns = (stall >= STALL_MIN).then(|| time_ns.saturating_sub(nanos(stall))..time_ns);
         lock(&self.0).stalls_ns.get_or_insert_default().extend(span_ns);
     }
 
     /// Returns the longest stall of Tribunal within a period, if stalls were measured.
-    pub fn longest_stall(&self, span_ns: &Range<u64>) -> Option<Duration> {
+    pub(crate) fn longest_stall(&self, span_ns: &Range<u64>) -> Option<Duration> {
         let record = lock(&self.0);
         let within = |stall: &Range<u64>| {
             stall
@@ -172,12 +172,12 @@ impl MachineLoad {
     }
 
     /// Returns the share of the whole run in which some task waited for a CPU, if the kernel reports it.
-    pub fn cpu_pressure(&self) -> Option<f64> {
+    pub(crate) fn cpu_pressure(&self) -> Option<f64> {
         self.mean(&(0..u64::MAX), |sample| sample.pressure)
     }
 
     /// Describes the overload of the machine over the whole run, if it was overloaded.
-    pub fn describe_overload(&self) -> Option<String> {
+    pub(crate) fn describe_overload(&self) -> Option<String> {
         let foreign_pressure = |sample: &LoadSample| {
             let own = sample
                 .nodes
@@ -190,12 +190,12 @@ impl MachineLoad {
     }
 
     /// Returns the node that other programs kept longest from a CPU in a period, with its share of that time.
-    pub fn most_cpu_starved_node(&self, span_ns: &Range<u64>) -> Option<(NodeId, f64)> {
+    pub(crate) fn most_cpu_starved_node(&self, span_ns: &Range<u64>) -> Option<(NodeId, f64)> {
         self.highest(span_ns, |load| load.waited_for_machine)
     }
 
     /// Describes a node that wanted a CPU for a whole period, if there was one.
-    pub fn describe_spinning(&self, span_ns: &Range<u64>) -> Option<String> {
+    pub(crate) fn describe_spinning(&self, span_ns: &Range<u64>) -> Option<String> {
         let (node, share) = self.highest(span_ns, |load| load.runnable.min(1.0))?;
         (share >= SPINNING_SHARE).then(|| {
             format!(
@@ -223,7 +223,7 @@ impl MachineLoad {
 
     /// Describes the overload that can explain why the cluster made no progress in a period, if there was any. Any
     /// starved node counts, because the others may depend on it.
-    pub fn describe_cpu_starvation(&self, span_ns: &Range<u64>) -> Option<String> {
+    pub(crate) fn describe_cpu_starvation(&self, span_ns: &Range<u64>) -> Option<String> {
         match self.most_cpu_starved_node(span_ns) {
             Some((node, share)) if share >= STARVED_SHARE => {
                 let share = format_percent(share);
@@ -268,7 +268,7 @@ fn total_pressure() -> Option<Duration> {
 pub(crate) mod tests {
     use super::*;
 
-    pub const SECOND: u64 = 1_000_000_000;
+    pub(crate) const SECOND: u64 = 1_000_000_000;
 
     fn thread(time: Duration, ran: f64, waited: f64) -> ThreadTimes {
         let mut times = ThreadTimes::default();
@@ -311,7 +311,7 @@ pub(crate) mod tests {
     }
 
     /// Returns 20 seconds under full pressure, in which two threads of n2 each wait for this share of the time.
-    pub fn busy_machine(node_share: Option<f64>) -> MachineLoad {
+    pub(crate) fn busy_machine(node_share: Option<f64>) -> MachineLoad {
         let load = MachineLoad::default();
         for second in 0..=20 {
             let time = Duration::from_secs(second);

@@ -23,7 +23,7 @@ pub(crate) mod load;
 pub(crate) mod observations;
 pub(crate) mod partial_partitions;
 pub(crate) mod quorum;
-pub mod replica_dumps;
+pub(crate) mod replica_dumps;
 pub(crate) mod responses;
 pub(crate) mod retries;
 pub(crate) mod run;

@@ -190,7 +190,7 @@ pub(super) fn invariant_property(judged: &PropertyResult) -> Assessed {
 }
 
 /// The detail of the property `final-reads` in a run that was cut short.
-pub const ENDED_BEFORE_FINAL_READS: &str = "the run ended before its final reads";
+pub(crate) const ENDED_BEFORE_FINAL_READS: &str = "the run ended before its final reads";
 
 /// Returns the property that each key was read through each node at the end, which shows writes that were lost late.
 pub(super) fn final_reads_property(seen: &Observations, served: &[NodeId], is_required: bool) -> Assessed {
@@ -325,7 +325,7 @@ pub(super) fn harness_property(seen: &Observations, load: &MachineLoad) -> Asses
 }
 
 /// Lists violations of a protocol, each with its number of occurrences.
-pub fn troubles(troubles: &BTreeMap<String, u64>) -> String {
+pub(crate) fn troubles(troubles: &BTreeMap<String, u64>) -> String {
     let mut each = troubles.iter().map(|(what, times)| match times {
         1 => what.clone(),
         times => format!("{what} ({} times)", grouped(*times)),

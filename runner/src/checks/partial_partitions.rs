@@ -53,7 +53,7 @@ pub(crate) enum MissingService {
 }
 
 impl PartitionRound {
-    pub fn longest_outage(&self) -> Duration {
+    pub(crate) fn longest_outage(&self) -> Duration {
         Duration::from_nanos(self.longest_outage_ns.end - self.longest_outage_ns.start)
     }
 }

@@ -45,7 +45,7 @@ pub struct NodeDumps {
 
 impl NodeDumps {
     /// Waits until all nodes hold the same, or have not come closer for `bound`; none if the system has no such command.
-    pub async fn at_rest(cluster: &Cluster, bound: Duration) -> Option<Self> {
+    pub(crate) async fn at_rest(cluster: &Cluster, bound: Duration) -> Option<Self> {
         let mut deadline = Instant::now() + bound;
         let mut fewest = usize::MAX;
         loop {
@@ -124,7 +124,7 @@ impl NodeDumps {
     }
 
     /// Returns the finding that the nodes differ. `time_ns` is the end of the run.
-    pub fn finding(&self, time_ns: u64) -> Option<Finding> {
+    pub(crate) fn finding(&self, time_ns: u64) -> Option<Finding> {
         let difference = self.describe_divergence().filter(|_| self.trouble.is_none())?;
         let when = self.began_ns.map_or_else(
             || "At the end of the run".to_owned(),
@@ -183,7 +183,7 @@ impl NodeDumps {
     }
 
     /// Describes how many of the elements whose addition to a set was acknowledged each node lacks.
-    pub fn lacking(&self, events: &[Event]) -> Option<String> {
+    pub(crate) fn lacking(&self, events: &[Event]) -> Option<String> {
         let operations = tribunal_history::operation::pair(events).ok()?;
         let added = operations
             .iter()
@@ -211,7 +211,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    pub fn node_dumps(held: [&[&str]; 3]) -> NodeDumps {
+    pub(crate) fn node_dumps(held: [&[&str]; 3]) -> NodeDumps {
         let lines = held.map(|lines| lines.iter().map(|line| (*line).to_owned()).collect());
         NodeDumps {
             held: (1..).map(NodeId).zip(lines).collect(),

@@ -83,7 +83,7 @@ struct OpenRequest {
 }
 
 impl ResponseCounter {
-    pub fn add(&mut self, event: &Event, roles: &FunctionRoles) {
+    pub(crate) fn add(&mut self, event: &Event, roles: &FunctionRoles) {
         match event {
             Event::Invoke(invocation) => {
                 let role = roles.of(&invocation.function, &invocation.input);
@@ -107,7 +107,7 @@ impl ResponseCounter {
                 };
             }
             Event::Phase(event) => self.is_in_final_reads = event.phase == Phase::FinalReads,
-            Event::Nemesis(_) | Event::Node(_) | Event::Leader(_) => {}
+            _ => {}
         }
     }
 
@@ -140,7 +140,7 @@ impl ResponseCounter {
 
 impl Responses {
     /// Adds the responses of another history.
-    pub fn add(&mut self, other: Self) {
+    pub(crate) fn add(&mut self, other: Self) {
         for (function, counts) in other.functions {
             self.functions.entry(function).or_default().add(counts);
         }

@@ -24,7 +24,7 @@ const OPERATIONS_MAX: usize = 8;
 pub(crate) struct CheckedSet(CheckResult);
 
 impl CheckedSet {
-    pub fn is_violation(&self) -> bool {
+    pub(crate) fn is_violation(&self) -> bool {
         self.0.outcome() == Outcome::Fail
     }
 }

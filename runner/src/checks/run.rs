@@ -40,7 +40,7 @@ pub(crate) struct LiveRun<'a> {
 }
 
 impl<'a> LiveRun<'a> {
-    pub fn new(
+    pub(crate) fn new(
         run: FinishedRun<'a>,
         checked: &'a CheckedHistory<'a>,
         faults: &'a [FaultSummary],
@@ -59,12 +59,12 @@ impl<'a> LiveRun<'a> {
     }
 
     /// Returns the kinds of fault that were never injected.
-    pub fn faults_not_tried(&self) -> Vec<FaultKind> {
+    pub(crate) fn faults_not_tried(&self) -> Vec<FaultKind> {
         self.injected.not_tried.clone()
     }
 
     /// Returns the headline in case of a pass.
-    pub fn summary(&self, properties: &[Assessed]) -> String {
+    pub(crate) fn summary(&self, properties: &[Assessed]) -> String {
         let operations = self.run.describe_operations(self.checked, self.successes());
         format!("{operations}, {}", self.coverage().summary(properties))
     }

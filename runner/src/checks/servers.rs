@@ -198,7 +198,7 @@ pub(crate) mod tests {
 
     /// Parses lines of `PROCESS NODE FUNCTION INPUT`, `PROCESS ok OUTPUT`, `PROCESS fail CODE`, `PROCESS info`,
     /// `PROCESS garbage`, `final` and the names of other phases.
-    pub fn events(lines: &[&str]) -> Vec<Event> {
+    pub(crate) fn events(lines: &[&str]) -> Vec<Event> {
         let event = |(seq, line): (usize, &&str)| {
             let fields = match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
                 ["final"] => r#""type":"phase","phase":"final-reads""#.to_owned(),
@@ -226,7 +226,7 @@ pub(crate) mod tests {
         lines.iter().enumerate().map(event).collect()
     }
 
-    pub fn result_of(check: &dyn Check, lines: &[&str]) -> CheckResult {
+    pub(crate) fn result_of(check: &dyn Check, lines: &[&str]) -> CheckResult {
         crate::config::check::run_check(check, &History::new(&events(lines), &Options::default()))
     }
 

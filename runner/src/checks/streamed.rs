@@ -4,12 +4,11 @@
 //! No linearization is kept, so none is replayed. If something is violated, or a key cannot be followed to its end, the
 //! history is held after all, and checked like any other.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_checker::online::{Follow, Violation};
 use tribunal_checker::revisions::LongHistory;
-use tribunal_checker::{CheckError, Consistency, HistoryVerdict, Options, online, transactions};
+use tribunal_checker::{CheckError, Consistency, HistoryVerdict, Options, online};
 use tribunal_history::report::FunctionCounts;
 use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Event, EventView, Finding, Outcome, Phase, ProcessId, Value};
@@ -20,10 +19,10 @@ use super::ties::TieDetector;
 use crate::support::{counted, grouped};
 
 /// Largest number of events of a history that is held.
-pub const EVENTS_HELD_MAX: u64 = 100_000;
+pub(crate) const EVENTS_HELD_MAX: u64 = 100_000;
 
 /// Name of the engine in the verdict of such a history.
-pub const ENGINE: &str = "online";
+pub(crate) const ENGINE: &str = "online";
 
 /// The result of checking a history while it is read.
 pub enum StreamingResult {
@@ -60,7 +59,7 @@ pub struct HistoryCounts {
 
 impl HistoryCounts {
     /// Counts a history that is held.
-    pub fn of(events: &[Event]) -> Self {
+    pub(crate) fn of(events: &[Event]) -> Self {
         let mut counting = Counting::default();
         for event in events {
             counting.event(event);
@@ -78,14 +77,17 @@ impl HistoryCounts {
     }
 
     /// Returns the number of operations.
-    pub fn operations(&self) -> u64 {
+    pub(crate) fn operations(&self) -> u64 {
         self.functions.iter().map(FunctionCounts::total).sum()
     }
 }
 
 /// Returns the operations on one key with all events that are
 /// not part of operations, and the counts of the whole history.
-pub fn on_key<E>(events: impl Iterator<Item = Result<Event, E>>, key: &str) -> Result<(Vec<Event>, HistoryCounts), E> {
+pub(crate) fn on_key<E>(
+    events: impl Iterator<Item = Result<Event, E>>,
+    key: &str,
+) -> Result<(Vec<Event>, HistoryCounts), E> {
     let mut kept = Vec::new();
     let mut counting = Counting::default();
     let mut end_ns = 0;
@@ -158,7 +160,7 @@ pub(crate) struct OnlineCheck {
 
 impl OnlineCheck {
     /// Returns `None` if this specification or model needs the complete history.
-    pub fn new(specification: &str, model: Option<Consistency>) -> Option<Self> {
+    pub(crate) fn new(specification: &str, model: Option<Consistency>) -> Option<Self> {
         let is_followed = model.is_none_or(|model| model == Consistency::Linearizable);
         Some(Self {
             specification: specification.to_owned(),
@@ -176,7 +178,7 @@ impl OnlineCheck {
     }
 
     /// Checks a whole history. Returns `None` unless it is valid, or has a violation, which is then its only finding.
-    pub fn check_all<E>(
+    pub(crate) fn check_all<E>(
         mut self,
         events: impl Iterator<Item = Result<Event, E>>,
     ) -> Result<Option<StreamedHistory>, E> {
@@ -231,7 +233,7 @@ impl OnlineCheck {
     }
 
     /// Takes the next event, and returns the violation that it makes certain.
-    pub fn look(&mut self, event: EventView<'_>) -> Result<Option<Violation>, CheckError> {
+    pub(crate) fn look(&mut self, event: EventView<'_>) -> Result<Option<Violation>, CheckError> {
         let violation = self.follow.look(event)?;
         self.ties.add(&event);
         match event {
@@ -250,14 +252,14 @@ impl OnlineCheck {
     }
 
     /// Ends the history, and returns the violations that waited for open operations.
-    pub fn finish(&mut self) -> Vec<Violation> {
+    pub(crate) fn finish(&mut self) -> Vec<Violation> {
         let violations = self.follow.finish();
         self.first_violation = self.first_violation.take().or_else(|| violations.first().cloned());
         violations
     }
 
     /// Returns the counts of all functions together.
-    pub fn totals(&self) -> HistoryCounts {
+    pub(crate) fn totals(&self) -> HistoryCounts {
         HistoryCounts {
             functions: vec![self.totals.clone()],
             ..HistoryCounts::of(&[])
@@ -265,7 +267,7 @@ impl OnlineCheck {
     }
 
     /// Returns the verdict on the finished history, and the engine's statistics.
-    pub fn verdict(&self) -> (HistoryVerdict, online::Followed) {
+    pub(crate) fn verdict(&self) -> (HistoryVerdict, online::Followed) {
         let followed = self.follow.followed();
         let whole = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let operations = whole(self.totals.total());
@@ -330,7 +332,10 @@ impl OnlineCheck {
 }
 
 /// Checks a history of etcd while it is read. Its operations are held in a fifth of the memory that its events take.
-pub fn check_etcd<E>(events: impl Iterator<Item = Result<Event, E>>, options: &Options) -> Result<StreamingResult, E> {
+pub(crate) fn check_etcd<E>(
+    events: impl Iterator<Item = Result<Event, E>>,
+    options: &Options,
+) -> Result<StreamingResult, E> {
     let mut marks = Vec::new();
     let mut counting = Counting::default();
     let mut end_ns = 0;
@@ -359,43 +364,9 @@ pub fn check_etcd<E>(events: impl Iterator<Item = Result<Event, E>>, options: &O
     })
 }
 
-/// Checks a history of transactions while it is read: the events `first`, and then the `rest`.
-pub fn check_transactions<E>(
-    mut long: transactions::LongHistory,
-    first: &[Event],
-    rest: impl Iterator<Item = Result<Event, E>>,
-) -> Result<StreamingResult, E> {
-    let mut marks = Vec::new();
-    let mut counting = Counting::default();
-    let mut end_ns = 0;
-    let first = first.iter().map(|event| Ok(Cow::Borrowed(event)));
-    for event in first.chain(rest.map(|event| event.map(Cow::Owned))) {
-        let event = event?;
-        end_ns = event.time_ns();
-        counting.event(&event);
-        if long.event(&event).is_err() {
-            return Ok(StreamingResult::Open);
-        }
-        if !matches!(
-            *event,
-            Event::Invoke(_) | Event::Ok(_) | Event::Fail(_) | Event::Info(_)
-        ) {
-            marks.push(event.into_owned());
-        }
-    }
-    let Ok(Some(judgement)) = long.finish(&marks, &Options::default()) else {
-        return Ok(StreamingResult::Open);
-    };
-    let counted = HistoryCounts::from_counter(counting, end_ns);
-    Ok(StreamingResult::Holds(Box::new(StreamedHistory {
-        marks,
-        counted,
-        judgement,
-    })))
-}
-
 #[cfg(test)]
 mod tests {
+
     use tribunal_history::jsonl::{Reader, Writer, read};
 
     use super::*;

@@ -18,7 +18,7 @@ pub(crate) struct TieDetector {
 }
 
 impl TieDetector {
-    pub fn add(&mut self, event: &EventView<'_>) {
+    pub(crate) fn add(&mut self, event: &EventView<'_>) {
         match event {
             EventView::Invoke(call) => {
                 if let Some(session) = continued_session(call.input) {

@@ -83,6 +83,7 @@ impl RunConfig {
     }
 }
 
+#[doc(hidden)]
 impl Test {
     /// Adds the column of this test's finished run to a table. It checks the history again as serializable, which also
     /// finds the anomalies that the level allows.

@@ -14,6 +14,7 @@ use crate::output::RunError;
 use crate::support::threads::{block_on, wait_until_set};
 use crate::verdict::outcome::ExitPolicy;
 
+#[doc(hidden)]
 impl Test {
     /// Runs the test on real processes, on the current Tokio runtime. When `interrupt` completes, the run ends early and
     /// is still reported. Returns the report and its directory.

@@ -40,7 +40,7 @@ pub(crate) struct Capabilities {
 
 impl Capabilities {
     /// Describes a backend that has these faults and every feature.
-    pub fn new(system: SystemTraits, faults: BTreeSet<FaultKind>) -> Self {
+    pub(crate) fn new(system: SystemTraits, faults: BTreeSet<FaultKind>) -> Self {
         Self {
             system,
             defaults: Defaults::default(),
@@ -56,7 +56,7 @@ impl Capabilities {
     }
 
     /// Returns an error if the backend lacks the feature.
-    pub fn require(&self, feature: BackendFeature) -> anyhow::Result<()> {
+    pub(crate) fn require(&self, feature: BackendFeature) -> anyhow::Result<()> {
         match self.missing_features.get(&feature) {
             Some(error) => anyhow::bail!("{error}"),
             None => Ok(()),
@@ -96,12 +96,12 @@ pub(crate) struct LazyCapabilityProbe(LazyLock<Option<String>, Box<dyn FnOnce() 
 
 impl LazyCapabilityProbe {
     /// Wraps a function that returns the reason for a failure.
-    pub fn new(obstacle: impl FnOnce() -> Option<String> + Send + 'static) -> Self {
+    pub(crate) fn new(obstacle: impl FnOnce() -> Option<String> + Send + 'static) -> Self {
         Self(LazyLock::new(Box::new(obstacle)))
     }
 
     /// Returns the reason why the test failed, if it did.
-    pub fn failure_reason(&self) -> Option<&str> {
+    pub(crate) fn failure_reason(&self) -> Option<&str> {
         self.0.as_deref()
     }
 }
@@ -132,7 +132,7 @@ pub(crate) struct Defaults {
 
 impl Defaults {
     /// Sets the load that suits a built-in client.
-    pub fn set_load_for_api(&mut self, api: &tribunal_clients::Api) {
+    pub(crate) fn set_load_for_api(&mut self, api: &tribunal_clients::Api) {
         self.rate = api.rate;
         self.keys = api.keys;
         self.concurrency = PerNode::all(api.clients);
@@ -250,7 +250,7 @@ pub(crate) struct SystemTraits {
 
 impl SystemTraits {
     /// Describes processes that elect a leader and implement etcd's API.
-    pub fn new(title: String) -> Self {
+    pub(crate) fn new(title: String) -> Self {
         Self {
             title,
             program: None,
@@ -298,7 +298,7 @@ impl SystemTraits {
     }
 
     /// Makes a built-in client the system's own.
-    pub fn use_client(&mut self, client: ClientChoice) {
+    pub(crate) fn use_client(&mut self, client: ClientChoice) {
         let functions = |names: &[&str]| names.iter().map(ToString::to_string).collect();
         let workloads = client.api.workloads.iter();
         self.functions = workloads
@@ -313,7 +313,7 @@ impl SystemTraits {
     }
 
     /// Returns true if the nodes are real processes of etcd or the bundled store.
-    pub fn takes_etcd_flags(&self) -> bool {
+    pub(crate) fn takes_etcd_flags(&self) -> bool {
         !self.has_configured_client && self.built_in_client.is_none() && !self.has_virtual_time
     }
 }
@@ -361,7 +361,7 @@ pub(crate) enum DiskModel {
 
 impl DiskModel {
     /// Returns the model that applies if the nodes use, or do not use, Tribunal's file system.
-    pub fn with_volatile_disks(self, has_volatile_disks: bool) -> Self {
+    pub(crate) fn with_volatile_disks(self, has_volatile_disks: bool) -> Self {
         match self {
             Self::Simulated => self,
             _ if has_volatile_disks => Self::VolatileFileSystem,
@@ -369,12 +369,12 @@ impl DiskModel {
         }
     }
 
-    pub fn loses_unsynced_writes(self) -> bool {
+    pub(crate) fn loses_unsynced_writes(self) -> bool {
         matches!(self, Self::Volatile | Self::VolatileFileSystem | Self::Simulated)
     }
 
     /// Returns the description in a report.
-    pub fn description(self) -> &'static str {
+    pub(crate) fn description(self) -> &'static str {
         match self {
             Self::Real | Self::Unused => {
                 "real: unsynced writes survive SIGKILL in the page cache, so power failures were not tested"

@@ -90,7 +90,7 @@ impl ClientContext<'_> {
 pub(crate) struct SystemClient(pub Protocol);
 
 impl SystemClient {
-    pub fn name_for(protocol: Protocol) -> &'static str {
+    pub(crate) fn name_for(protocol: Protocol) -> &'static str {
         if protocol == Protocol::Etcd { "etcd" } else { "command" }
     }
 }
@@ -208,7 +208,7 @@ pub(crate) struct ClientChoice {
 
 impl ClientChoice {
     /// Returns the built-in client of a run's system, with the settings of that run.
-    pub fn from_spec(spec: &RunSpec) -> Option<Self> {
+    pub(crate) fn from_spec(spec: &RunSpec) -> Option<Self> {
         let Self { api, options } = spec.system.built_in_client.clone()?;
         let options = Options {
             seed: spec.seed,

@@ -20,6 +20,7 @@ pub(crate) mod variation;
 pub use self::check::{Check, CheckResult, History};
 pub use self::client::{BoxClient, ClientContext, ClientFactory, Node};
 pub use self::fault::{Fault, FaultTarget, Injection};
-pub use self::model::{ExternalModel, ModelCheck, ModelResult};
+pub(crate) use self::model::ModelResult;
+pub use self::model::{ExternalModel, ModelCheck};
 pub use self::registry::{Entries, Registry};
 pub use self::settings::RunConfig;

@@ -21,9 +21,9 @@ pub(crate) enum QuorumPromise {
 }
 
 impl QuorumPromise {
-    pub const ALL: [Self; 2] = [Self::Replicated, Self::Durable];
+    pub(crate) const ALL: [Self; 2] = [Self::Replicated, Self::Durable];
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Replicated => "replicated",
             Self::Durable => "durable",
@@ -31,7 +31,7 @@ impl QuorumPromise {
     }
 
     /// Returns what a majority must do with a write.
-    pub fn verb(self) -> &'static str {
+    pub(crate) fn verb(self) -> &'static str {
         match self {
             Self::Replicated => "receive",
             Self::Durable => "sync",

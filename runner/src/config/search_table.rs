@@ -28,7 +28,7 @@ pub(crate) enum ToleranceAssumption {
 #[cfg(feature = "bundled")]
 impl ToleranceAssumption {
     /// Returns what a test with this fault assumes, apart from its disk.
-    pub fn from_fault_kind(kind: FaultKind) -> Option<Self> {
+    pub(crate) fn from_fault_kind(kind: FaultKind) -> Option<Self> {
         match (kind, kind.group()) {
             (FaultKind::SlowSync, _) => None,
             (FaultKind::BitRot, _) => Some(Self::Corruption),
@@ -41,7 +41,7 @@ impl ToleranceAssumption {
     }
 
     /// Returns its key under `tolerates`, and its description.
-    pub fn key_and_description(self) -> (&'static str, &'static str) {
+    pub(crate) fn key_and_description(self) -> (&'static str, &'static str) {
         match self {
             Self::PowerFailures => ("power_failures", "power failures, which lose unsynced writes"),
             Self::DiskErrors => ("disk_errors", "failed reads, writes and syncs, and a full disk"),
@@ -146,7 +146,7 @@ pub(crate) struct SearchTable {
 
 impl SearchTable {
     /// Parses the table in the text of a system file that has the `custom` faults.
-    pub fn parse(path: &Path, text: &str, custom: &[&str]) -> Result<Self, SystemFileError> {
+    pub(crate) fn parse(path: &Path, text: &str, custom: &[&str]) -> Result<Self, SystemFileError> {
         parse(path, text, |Document { search, options }| {
             let mut table = Self::default();
             for name in &search.vary {

@@ -95,7 +95,7 @@ pub(crate) struct PileUpSpec {
 }
 
 impl PileUpSpec {
-    pub fn client_count(self) -> u32 {
+    pub(crate) fn client_count(self) -> u32 {
         self.racers + self.readers
     }
 }
@@ -184,7 +184,7 @@ pub(crate) struct FaultRequest {
 }
 
 impl FaultRequest {
-    pub fn includes(&self, fault: &tribunal_history::Fault) -> bool {
+    pub(crate) fn includes(&self, fault: &tribunal_history::Fault) -> bool {
         match fault {
             fault if let Some(name) = fault.injected().own_name() => name == self.name,
             fault => self.kinds.contains(&fault.kind()),
@@ -229,7 +229,7 @@ impl fmt::Display for UnavailableFeature {
 
 impl RunSpec {
     /// Returns the faults of the run.
-    pub fn schedule(&self) -> Schedule {
+    pub(crate) fn schedule(&self) -> Schedule {
         match &self.nemesis.fixed_schedule {
             Some(fixed) => fixed.clone(),
             None if self.has_walk() => self.draw_schedule_with_walk(),
@@ -238,17 +238,17 @@ impl RunSpec {
     }
 
     /// Returns true if the run does without something that it would use if it were available.
-    pub fn is_unavailable(&self, request: OptionalFeature) -> bool {
+    pub(crate) fn is_unavailable(&self, request: OptionalFeature) -> bool {
         self.unavailable.iter().any(|missing| missing.request == request)
     }
 
     /// Returns the number of nodes that can become members in addition to the first ones.
-    pub fn spare_node_count(&self) -> u16 {
+    pub(crate) fn spare_node_count(&self) -> u16 {
         (self.system.spares)(self)
     }
 
     /// Returns the smallest number of members at a time. Removals leave three.
-    pub fn members_min(&self) -> u16 {
+    pub(crate) fn members_min(&self) -> u16 {
         match self.nemesis.kinds.iter().any(|kind| kind.group() == "membership") {
             true => self.cluster.nodes.min(3),
             false => self.cluster.nodes,
@@ -256,60 +256,60 @@ impl RunSpec {
     }
 
     /// Returns the largest number of members at a time.
-    pub fn nodes_max(&self) -> u32 {
+    pub(crate) fn nodes_max(&self) -> u32 {
         u32::from(self.cluster.nodes) + u32::from(self.spare_node_count())
     }
 
     /// Returns the number of clients of the whole run: those of the workload, one for each node in each of the two phases
     /// after the heal, those of the pile-ups, those of the partial partitions, and those of a walk.
-    pub fn total_clients(&self) -> u32 {
+    pub(crate) fn total_clients(&self) -> u32 {
         self.clients_without_walk() + self.nodes_max() * self.walk_request_limits().total()
     }
 
-    pub fn clients_without_walk(&self) -> u32 {
+    pub(crate) fn clients_without_walk(&self) -> u32 {
         self.first_partial_partition_client() + self.nodes_max() * u32::from(self.config.partial_partitions)
     }
 
-    pub fn first_partial_partition_client(&self) -> u32 {
+    pub(crate) fn first_partial_partition_client(&self) -> u32 {
         self.clients.count + self.nodes_max() * 2 + self.clients.pile_ups.client_count()
     }
 
     /// Returns true if both the system and the user allow more clients than those of `--concurrency`.
-    pub fn takes_extra_clients(&self) -> bool {
+    pub(crate) fn takes_extra_clients(&self) -> bool {
         self.system.takes_extra_clients && !self.config.no_pile_ups && !self.config.crash_test && self.clients.count > 1
     }
 
     /// Returns true if the system promises to survive a kill of all its nodes.
-    pub fn may_kill_all(&self) -> bool {
+    pub(crate) fn may_kill_all(&self) -> bool {
         let mut exclusions = self.nemesis.exclusions.iter();
         !exclusions.any(|exclusion| exclusion.applies_to(&KILL))
     }
 
     /// Returns the time within which the followers must take over from a paused leader.
-    pub fn failover_bound(&self) -> Duration {
+    pub(crate) fn failover_bound(&self) -> Duration {
         self.checks
             .liveness_bound
             .max(self.config.max_outage.unwrap_or_default())
     }
 
     /// Returns what a kill does to unsynced writes in this run.
-    pub fn disk_model(&self) -> DiskModel {
+    pub(crate) fn disk_model(&self) -> DiskModel {
         self.system.disk.with_volatile_disks(self.cluster.has_volatile_disks)
     }
 
     /// Returns the functions that the system's client supports for the workload, if it lists them.
-    pub fn supported_functions(&self) -> Option<&BTreeSet<String>> {
+    pub(crate) fn supported_functions(&self) -> Option<&BTreeSet<String>> {
         self.system.functions.get(self.clients.workload.name())
     }
 
     /// Returns true if errors are added to a valid history to measure how many the checks find. That measurement has a
     /// time limit, and the report of a simulation must depend on nothing but its seed.
-    pub fn measures_sensitivity(&self) -> bool {
+    pub(crate) fn measures_sensitivity(&self) -> bool {
         !self.config.no_sensitivity && !self.system.has_virtual_time
     }
 
     /// Returns the generator of a client's operations.
-    pub fn generator(&self, settings: RegisterSettings, client: ClientIndex) -> Box<dyn Generator> {
+    pub(crate) fn generator(&self, settings: RegisterSettings, client: ClientIndex) -> Box<dyn Generator> {
         let mut context = GeneratorContext::new(self.clients.factory.protocol(), client, settings);
         context.functions = self.supported_functions().cloned();
         context.key_rotation = self.system.key_rotation.clone();
@@ -327,7 +327,7 @@ impl RunSpec {
     }
 
     /// Returns the size of the largest values, or 0 if the values are plain numbers.
-    pub fn padded_value_bytes(&self) -> u32 {
+    pub(crate) fn padded_value_bytes(&self) -> u32 {
         match self.clients.factory.protocol() {
             _ if self.clients.workload.name() != "register" => 0,
             Protocol::Etcd => self.clients.value_bytes,
@@ -340,7 +340,7 @@ impl RunSpec {
     }
 
     /// Returns the weights of the register operations of client `number`.
-    pub fn operation_mix(&self, number: u32) -> Mix {
+    pub(crate) fn operation_mix(&self, number: u32) -> Mix {
         let usual = (self.system.client_mix)(self.seed, number);
         if self.read_share().is_none() && self.config.delete_share.is_none() {
             return usual;
@@ -360,7 +360,7 @@ impl RunSpec {
 
 impl ClientSpec {
     /// Returns the indices of the operations that client `number` may issue, or `None` if it may issue all.
-    pub fn kept_operations_of(&self, number: u32) -> Option<BTreeSet<u32>> {
+    pub(crate) fn kept_operations_of(&self, number: u32) -> Option<BTreeSet<u32>> {
         let kept = self.kept_operations.as_ref()?;
         Some(kept.get(&number).into_iter().flatten().copied().collect())
     }
@@ -368,7 +368,7 @@ impl ClientSpec {
 
 impl NemesisSpec {
     /// Creates a nemesis that draws one of these faults at a time.
-    pub fn new(registered: Entries<dyn Fault>, kinds: BTreeSet<FaultKind>) -> Self {
+    pub(crate) fn new(registered: Entries<dyn Fault>, kinds: BTreeSet<FaultKind>) -> Self {
         Self {
             registered,
             kinds,
@@ -384,7 +384,7 @@ impl NemesisSpec {
     }
 
     /// Returns the names of the custom faults that the schedule or a trigger starts.
-    pub fn custom_names(&self) -> Vec<&str> {
+    pub(crate) fn custom_names(&self) -> Vec<&str> {
         let mut names: Vec<&str> = self.custom.iter().map(String::as_str).collect();
         for name in self
             .triggers
@@ -400,12 +400,12 @@ impl NemesisSpec {
 
 impl CheckSpec {
     /// Returns the model of the workload's own check; `None` for the default of its specification.
-    pub fn model(&self) -> Option<Consistency> {
+    pub(crate) fn model(&self) -> Option<Consistency> {
         self.options.consistency
     }
 
     /// Returns the settings with which `tribunal check` repeats the check of the history.
-    pub fn settings(&self) -> CheckSettings {
+    pub(crate) fn settings(&self) -> CheckSettings {
         let further = self
             .history
             .iter()
@@ -424,12 +424,12 @@ impl CheckSpec {
     }
 
     /// Returns the specification of the workload's own check, which can follow operations while they arrive.
-    pub fn specification(&self) -> Option<&str> {
+    pub(crate) fn specification(&self) -> Option<&str> {
         self.history.first()?.specification()
     }
 
     /// Returns true if the system guarantees a model under which a read need not show the latest writes.
-    pub fn allows_stale_reads(&self) -> bool {
+    pub(crate) fn allows_stale_reads(&self) -> bool {
         let real_time = [Consistency::Linearizable, Consistency::StrongSnapshotIsolation];
         let model = self.options.consistency;
         self.specification().is_some_and(convergence::is_eventual)
@@ -439,14 +439,14 @@ impl CheckSpec {
 
 impl RunRecord {
     /// Records another value for a flag.
-    pub fn set_flag(&mut self, flag: &str, value: &str) {
+    pub(crate) fn set_flag(&mut self, flag: &str, value: &str) {
         for flags in [&mut self.flags, &mut self.changed_flags] {
             flags.insert(flag.to_owned(), value.to_owned());
         }
     }
 
     /// Returns the command that repeats the run, with its seed.
-    pub fn command(&self) -> String {
+    pub(crate) fn command(&self) -> String {
         self.command.clone().unwrap_or_else(|| {
             let flags = crate::config::settings::shell_flags(&self.changed_flags);
             format!("{} run{flags}", crate::support::program::program())

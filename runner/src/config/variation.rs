@@ -25,7 +25,7 @@ pub(crate) struct SettingsVariation {
 }
 
 impl SettingsVariation {
-    pub fn draw(spec: &RunSpec, rng: &mut ChaCha8Rng) -> Self {
+    pub(crate) fn draw(spec: &RunSpec, rng: &mut ChaCha8Rng) -> Self {
         let config = &spec.config;
         let mut variation = Self::default();
         for (name, values) in varied_options(config, &spec.checks.extensions.search) {
@@ -52,17 +52,17 @@ impl SettingsVariation {
 
         // Only writes move a tour along.
         if spec.clients.workload.name() == "register" {
-            variation.read_share = Some(0.2).filter(|_| config.read_share.or(spec.system.read_share).is_none());
+            variation.read_share = config.read_share.or(spec.system.read_share).is_none().then_some(0.2);
             if spec.clients.factory.protocol() == Protocol::Etcd {
-                variation.delete_share = Some(0.1).filter(|_| config.delete_share.is_none());
-                variation.value_bytes = Some(8_192).filter(|_| spec.clients.value_bytes == 0 && rng.random_bool(0.25));
+                variation.delete_share = config.delete_share.is_none().then_some(0.1);
+                variation.value_bytes = (spec.clients.value_bytes == 0 && rng.random_bool(0.25)).then_some(8_192);
             }
         }
         variation
     }
 
     /// Returns a sentence with a space before it that names the settings of the nodes, or nothing if there are none.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self.options.iter().chain(&self.etcd_flags).join(" ").as_str() {
             "" => String::new(),
             settings => format!(" The store ran with {settings}."),

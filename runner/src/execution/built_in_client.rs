@@ -29,7 +29,7 @@ pub(crate) struct ActiveClient {
 
 impl ActiveClient {
     /// Creates the client of a run, if its system has a built-in one.
-    pub fn for_run(spec: &RunSpec, dir: &Path, recorder: &Recorder) -> Option<Self> {
+    pub(crate) fn for_run(spec: &RunSpec, dir: &Path, recorder: &Recorder) -> Option<Self> {
         let ClientChoice { api, options } = ClientChoice::from_spec(spec)?;
         let path = dir.join(statements::FILE);
         let file = Arc::new(Mutex::new(tribunal_history::file::create(&path).map(BufWriter::new)));
@@ -48,7 +48,7 @@ impl ActiveClient {
     }
 
     /// Removes the file of statements, which is large, unless a finding refers to it.
-    pub fn discard_unused_statements(&self, report: &Report) -> Result<(), RunError> {
+    pub(crate) fn discard_unused_statements(&self, report: &Report) -> Result<(), RunError> {
         match report.findings.is_empty() && self.path.exists() {
             true => std::fs::remove_file(&self.path).map_err(RunError::write(&self.path)),
             false => Ok(()),
@@ -56,7 +56,7 @@ impl ActiveClient {
     }
 
     /// Removes the run's data from the server, and returns the property that describes the server.
-    pub async fn finish(&self, seen: &mut Observations) -> Option<Assessed> {
+    pub(crate) async fn finish(&self, seen: &mut Observations) -> Option<Assessed> {
         seen.harness_errors
             .extend(self.client.tear_down().await.err().map(|error| error.to_string()));
         let flushed = match &mut *lock(&self.file) {

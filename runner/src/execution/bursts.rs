@@ -37,7 +37,7 @@ pub(crate) struct LoadControl {
 }
 
 impl LoadControl {
-    pub fn new(spec: &RunSpec, recorder: &Recorder) -> Self {
+    pub(crate) fn new(spec: &RunSpec, recorder: &Recorder) -> Self {
         let has_bursts = spec.config.load == Some(LoadShape::Bursts);
         let peak_rate = spec.clients.rate / if has_bursts { BURST_SHARE } else { 1.0 };
         Self {
@@ -51,42 +51,42 @@ impl LoadControl {
     }
 
     /// Returns the rate between the pauses that gives this mean rate.
-    pub fn active_rate(&self, mean: f64) -> f64 {
+    pub(crate) fn active_rate(&self, mean: f64) -> f64 {
         self.period_ms.map_or(mean, |_| mean / BURST_SHARE)
     }
 
     /// Pauses the clients, or lets them continue.
-    pub fn set_clients_paused(&self, is_resting: bool) {
+    pub(crate) fn set_clients_paused(&self, is_resting: bool) {
         self.is_resting.store(is_resting, Ordering::Relaxed);
     }
 
     /// Announces that the pause of these nodes is about to end.
-    pub fn announce_resume(&self, nodes: &[NodeId]) {
+    pub(crate) fn announce_resume(&self, nodes: &[NodeId]) {
         *lock(&self.resuming) = nodes.to_vec();
     }
 
     /// Returns the nodes of the latest announcement, once.
-    pub fn take_resuming_nodes(&self) -> Vec<NodeId> {
+    pub(crate) fn take_resuming_nodes(&self) -> Vec<NodeId> {
         std::mem::take(&mut lock(&self.resuming))
     }
 
-    pub fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         let now = self.recorder.elapsed().as_millis() as u64;
         let is_between_bursts = |period: u64| (now % period) as f64 >= period as f64 * BURST_SHARE;
         self.may_pause && self.is_resting.load(Ordering::Relaxed) || self.period_ms.is_some_and(is_between_bursts)
     }
 
     /// Returns true if another request fits into the rate.
-    pub fn has_spare_rate(&self) -> bool {
+    pub(crate) fn has_spare_rate(&self) -> bool {
         self.check_rate(RateLimit::has_spare)
     }
 
     /// The same for a request that goes before the others.
-    pub fn has_reserved_rate(&self) -> bool {
+    pub(crate) fn has_reserved_rate(&self) -> bool {
         self.check_rate(RateLimit::has_reserve)
     }
 
-    pub async fn wait_for_rate<E: Env>(&self, stop: &AtomicBool) {
+    pub(crate) async fn wait_for_rate<E: Env>(&self, stop: &AtomicBool) {
         while !self.has_spare_rate() && !stop.load(Ordering::SeqCst) {
             E::Runtime::sleep(RATE_POLL_INTERVAL).await;
         }

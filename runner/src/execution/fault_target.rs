@@ -49,7 +49,7 @@ struct ActiveFault {
 }
 
 impl<T: Target> RegistryTarget<T> {
-    pub fn new(
+    pub(crate) fn new(
         world: T,
         spec: &RunSpec,
         nodes: impl Iterator<Item = Node>,

@@ -53,18 +53,18 @@ pub(crate) struct ActiveRun<'a> {
 
 impl ActiveRun<'_> {
     /// Returns true if the run ends before its time.
-    pub fn is_cut_short(&self) -> bool {
+    pub(crate) fn is_cut_short(&self) -> bool {
         self.stop.load(Ordering::SeqCst) || self.ends_workload.load(Ordering::SeqCst)
     }
 
     /// Returns the model to check, as far as it is known; `None` for the strongest one.
-    pub fn consistency(&self) -> Option<Consistency> {
+    pub(crate) fn consistency(&self) -> Option<Consistency> {
         let own = self.spec.checks.model();
         own.or_else(|| Consistency::named(self.built_in?.client.setup()?.consistency?))
     }
 
     /// Returns the run with the model and the functions that its server has, once the built-in client is set up.
-    pub fn refined_spec(&self) -> RunSpec {
+    pub(crate) fn refined_spec(&self) -> RunSpec {
         let profile = self.built_in.and_then(|active| active.client.profile());
         profile.map_or_else(
             || self.spec.clone(),
@@ -73,13 +73,13 @@ impl ActiveRun<'_> {
     }
 
     /// Returns the checks that the server adds, once the built-in client is set up.
-    pub fn server_checks(&self) -> Vec<Arc<dyn Check>> {
+    pub(crate) fn server_checks(&self) -> Vec<Arc<dyn Check>> {
         let profile = self.built_in.and_then(|active| active.client.profile());
         profile.map_or_else(Vec::new, |profile| servers::checks(self.spec, profile))
     }
 
     /// Shows what the built-in client has to tell the user after its setup.
-    pub fn announce_setup(&self) {
+    pub(crate) fn announce_setup(&self) {
         let profile = self.built_in.and_then(|active| active.client.profile());
         for line in profile.iter().flat_map(|profile| &profile.notices) {
             self.progress.notice(line);

@@ -17,7 +17,7 @@ pub(super) struct RateLimit {
 }
 
 impl RateLimit {
-    pub fn new(per_second: f64) -> Self {
+    pub(crate) fn new(per_second: f64) -> Self {
         Self {
             per_second,
             balance: 0.0,
@@ -26,7 +26,7 @@ impl RateLimit {
     }
 
     /// Takes the time and the number of requests so far. Those before the first update are free.
-    pub fn update(&mut self, now: Duration, sent: u64) {
+    pub(crate) fn update(&mut self, now: Duration, sent: u64) {
         if let Some((before, sent_before)) = self.last.replace((now, sent)) {
             let earned = self.requests_in(now.saturating_sub(before));
             let spent = sent.saturating_sub(sent_before) as f64;
@@ -34,11 +34,11 @@ impl RateLimit {
         }
     }
 
-    pub fn has_spare(&self) -> bool {
+    pub(crate) fn has_spare(&self) -> bool {
         self.balance >= 0.0
     }
 
-    pub fn has_reserve(&self) -> bool {
+    pub(crate) fn has_reserve(&self) -> bool {
         self.balance >= -self.requests_in(RESERVE)
     }
 

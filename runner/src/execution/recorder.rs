@@ -148,7 +148,7 @@ impl Recorder {
     }
 
     /// Creates a recorder that keeps the history in memory only.
-    pub fn in_memory(clock: Box<dyn Clock>, processes: u32) -> Self {
+    pub(crate) fn in_memory(clock: Box<dyn Clock>, processes: u32) -> Self {
         Self::new(PathBuf::new(), None, clock, processes)
     }
 
@@ -188,7 +188,7 @@ impl Recorder {
     }
 
     /// Returns a recorder of the same history for a client, which owns the processes that it creates.
-    pub fn of_client(&self, client: u32) -> Self {
+    pub(crate) fn of_client(&self, client: u32) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
             client,

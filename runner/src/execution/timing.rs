@@ -12,7 +12,7 @@ use crate::execution::recorder::Recorder;
 
 impl TimingBounds {
     /// Returns the timing of a cluster that has just started.
-    pub fn to_adaptive_timing<'a>(self, store: &'a RunObserver<'_>) -> AdaptiveTiming<'a> {
+    pub(crate) fn to_adaptive_timing<'a>(self, store: &'a RunObserver<'_>) -> AdaptiveTiming<'a> {
         // A restart does the work of the first start, and also recovers data.
         let recovery = self.recovery.max(store.recorder.since_first_start() * 2);
         AdaptiveTiming::new(store, recovery, self.failover).with_delay_max(self.delay_max)

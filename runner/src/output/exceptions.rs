@@ -26,7 +26,7 @@ pub(crate) struct SurvivedException {
 }
 
 impl SurvivedException {
-    pub fn new(occurrences: String, message: String, first_ns: u64) -> Self {
+    pub(crate) fn new(occurrences: String, message: String, first_ns: u64) -> Self {
         Self {
             occurrences,
             message,
@@ -35,7 +35,7 @@ impl SurvivedException {
     }
 
     /// Returns a text that is the same for this exception in any run.
-    pub fn kind(&self) -> String {
+    pub(crate) fn kind(&self) -> String {
         log::kind(&self.message)
     }
 

@@ -2,7 +2,7 @@
 
 pub(crate) mod evidence;
 mod exceptions;
-pub mod recheck;
+pub(crate) mod recheck;
 mod render;
 pub mod report;
 mod results;

@@ -30,14 +30,9 @@ use tribunal_world_process::system::file::StatusChecks;
 /// Number of operations below which a history is taken for an example, which may pass without observing a value.
 pub(crate) const SHORT_HISTORY: u64 = 20;
 
-/// Returns true if an imported history with this many operations passes only if one of them has observed a value.
-pub fn needs_observation(operations: u64, flags: &CoverageFlags) -> bool {
-    operations >= SHORT_HISTORY && !flags.allow_untested.contains(&CoverageGap::Exercised)
-}
-
 /// The source of a history.
 #[derive(Clone, Copy, Debug)]
-pub struct Source<'a> {
+pub(crate) struct Source<'a> {
     /// The file with the history.
     pub history: &'a Path,
     /// The specification that it is checked by.
@@ -54,8 +49,7 @@ pub struct Source<'a> {
 
 /// The optional inputs of [`write`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct ReportExtras<'a> {
+pub(crate) struct ReportExtras<'a> {
     /// The events that errors are injected into, if they are not those of the report.
     pub sample: Option<&'a [Event]>,
     /// The result of the user's model, if the history was checked against one.
@@ -84,31 +78,10 @@ pub(crate) struct TimelinePart {
     pub is_beginning: bool,
 }
 
-impl<'a> ReportExtras<'a> {
-    /// Creates inputs with the gaps that a pass may have, and the other files of `--merge`.
-    pub fn new(coverage: &'a CoverageFlags, merged_files: &'a [PathBuf]) -> Self {
-        Self {
-            coverage: Some(coverage),
-            merged_files,
-            ..Self::default()
-        }
-    }
-
-    /// Sets whether a property that was not exercised counts as insufficient coverage, whatever the specification.
-    pub fn require_exercise(&mut self, is_required: bool) {
-        self.must_be_exercised = is_required;
-    }
-
-    /// Sets the numbers of successes during faults, for a history whose operations were not all kept.
-    pub fn set_fault_successes(&mut self, successes: FaultSuccesses) {
-        self.fault_successes = successes;
-    }
-}
-
 /// Writes the report of `judged` into a new directory `check/<UTC>-<file>`, and returns both. The first verdict is that
 /// of the specification; the others are about other properties of the same history. `events` is the whole history, or,
 /// if that is too long to hold, the events that are not part of operations.
-pub fn write(
+pub(crate) fn write(
     runs_dir: &Path,
     source: &Source<'_>,
     (events, counts): (&[Event], HistoryCounts),

@@ -53,7 +53,7 @@ pub(crate) struct Course {
 
 impl TestResults {
     /// Starts the results, with the faults and leaders in `events` until `end_ns`.
-    pub fn new(run: RunSummary, events: &[Event], end_ns: u64) -> Self {
+    pub(crate) fn new(run: RunSummary, events: &[Event], end_ns: u64) -> Self {
         Self {
             run,
             properties: Vec::new(),
@@ -70,12 +70,12 @@ impl TestResults {
         }
     }
 
-    pub fn outcome(&self) -> RunOutcome {
+    pub(crate) fn outcome(&self) -> RunOutcome {
         decide(&self.properties, self.interrupted)
     }
 
     /// Returns the usual headline: what failed, or `passed` if nothing did.
-    pub fn usual_headline(&self, passed: impl FnOnce() -> String) -> String {
+    pub(crate) fn usual_headline(&self, passed: impl FnOnce() -> String) -> String {
         super::headline(self.outcome(), &self.properties, &self.findings, passed)
     }
 }
@@ -108,7 +108,7 @@ impl Record for ResultsFile {
 
 impl RenderedTest {
     /// Reads the results of a report that this release has written into `dir`.
-    pub fn load(report: Report, dir: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn load(report: Report, dir: &Path) -> anyhow::Result<Self> {
         let file = ResultsFile::load_within(dir, StoredReasons::FILE)?;
         let properties = Assessed::restore(&report.properties, file.properties)
             .with_context(|| format!("{} in {} belongs to another report", StoredReasons::FILE, dir.display()))?;
@@ -122,7 +122,12 @@ impl RenderedTest {
     }
 
     /// Writes the results and every file of the report. `traces` has the steps that led to each finding, if they are known.
-    pub fn write(&mut self, dir: &RunDir, events: &[Event], traces: &[Option<Sequence>]) -> Result<(), RunError> {
+    pub(crate) fn write(
+        &mut self,
+        dir: &RunDir,
+        events: &[Event],
+        traces: &[Option<Sequence>],
+    ) -> Result<(), RunError> {
         self.write_annotated(dir, (events, super::report::annotate), traces)
     }
 

@@ -38,8 +38,8 @@ pub fn writable(runs: &Path, name: &str) -> Result<PathBuf, RunDirError> {
 /// Makes an earlier run the `latest` of its name, and the newest in the list of runs.
 pub(crate) fn mark_as_newest(dir: &Path) -> Result<(), RunDirError> {
     let path = dir.join("report.json");
-    #[expect(clippy::disallowed_methods, reason = "the time of a real file")]
-    let touched = fs::File::open(&path).and_then(|report| report.set_modified(std::time::SystemTime::now()));
+    let now = std::time::UNIX_EPOCH + jiff::Timestamp::now().as_duration().unsigned_abs();
+    let touched = fs::File::open(&path).and_then(|report| report.set_modified(now));
     touched.map_err(|source| RunDirError { path, source })?;
 
     let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();

@@ -19,7 +19,7 @@ struct CgroupQuota {
 
 impl CpuUsage {
     /// Returns `None` if `/proc` cannot be read.
-    pub fn now() -> Option<Self> {
+    pub(crate) fn now() -> Option<Self> {
         Self::read(Path::new("/"))
     }
 
@@ -63,7 +63,7 @@ impl CpuUsage {
     }
 
     /// Returns the share of the available CPU time that was not used in the `elapsed` time since `before`.
-    pub fn idle_share_since(&self, before: &Self, elapsed: Duration) -> f64 {
+    pub(crate) fn idle_share_since(&self, before: &Self, elapsed: Duration) -> f64 {
         let idle = self.idle_ticks.saturating_sub(before.idle_ticks) as f64;
         let of_cores = idle / self.all_ticks.saturating_sub(before.all_ticks).max(1) as f64;
         let of_quotas = self

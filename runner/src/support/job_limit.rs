@@ -25,7 +25,7 @@ pub(crate) struct JobLimit {
 }
 
 impl JobLimit {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             jobs: 1,
             measured: Instant::now(),
@@ -34,7 +34,7 @@ impl JobLimit {
     }
 
     /// Returns the current limit, given the number of tests in progress. It stays 1 if `/proc` cannot be read.
-    pub fn current(&mut self, running: usize) -> usize {
+    pub(crate) fn current(&mut self, running: usize) -> usize {
         if self.measured.elapsed() >= WINDOW {
             let now = CpuUsage::now();
             if let Some((before, now)) = self.usage.as_ref().zip(now.as_ref()) {

@@ -16,8 +16,7 @@ use tribunal_reports::plural;
 pub const STAMP: &str = "%Y-%m-%dT%H-%M-%SZ";
 
 /// Returns a time in nanoseconds, as records have it.
-#[doc(hidden)]
-pub fn nanos(time: Duration) -> u64 {
+pub(crate) fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 

@@ -76,7 +76,7 @@ pub(crate) fn run_on_new_thread<T: Send>(work: impl FnOnce() -> T + Send) -> std
 
 /// Calls `work` on up to `threads` threads, and returns the results. The calling thread is always one of them, and does
 /// all the work if no other can be started.
-pub fn on_threads<T: Send>(threads: usize, work: impl Fn() -> T + Sync) -> Vec<T> {
+pub(crate) fn on_threads<T: Send>(threads: usize, work: impl Fn() -> T + Sync) -> Vec<T> {
     thread::scope(|scope| {
         let builder = || thread::Builder::new().stack_size(STACK_BYTES);
         let others: Vec<_> = (1..threads)
@@ -92,7 +92,7 @@ pub fn on_threads<T: Send>(threads: usize, work: impl Fn() -> T + Sync) -> Vec<T
 
 /// Returns the first item for which `test` has a result, as its index with that result. Items are started in order and
 /// each test runs to its end, so the response does not depend on which thread is faster.
-pub fn find_first<I: Sync, T: Send>(
+pub(crate) fn find_first<I: Sync, T: Send>(
     items: &[I],
     threads: usize,
     test: impl Fn(&I) -> Option<T> + Sync,

@@ -25,7 +25,7 @@ const STDERR_BYTES_MAX: u64 = 64 << 20;
 const LINES_AHEAD: usize = 16;
 
 /// A running program. Its errors are complete sentences for a report.
-pub struct UserProgram {
+pub(crate) struct UserProgram {
     /// Its role and its command, such as "the check `python3 check.py`".
     title: String,
     input: Option<UnboundedSender<Vec<u8>>>,
@@ -37,7 +37,7 @@ pub struct UserProgram {
 
 impl UserProgram {
     /// Starts `command` in `directory`. `role` is what errors call it, such as "check".
-    pub fn start(role: &str, command: &[OsString], directory: &Path) -> Result<Self, String> {
+    pub(crate) fn start(role: &str, command: &[OsString], directory: &Path) -> Result<Self, String> {
         let title = format!("the {role} `{}`", command.iter().map(|word| word.display()).join(" "));
         let cannot_start = |error: &dyn Display| format!("cannot start {title}: {error}");
         let (program, arguments) = command
@@ -84,18 +84,18 @@ impl UserProgram {
     }
 
     /// Queues bytes for its standard input. It never blocks.
-    pub fn send(&self, bytes: Vec<u8>) {
+    pub(crate) fn send(&self, bytes: Vec<u8>) {
         // If the program has stopped reading, the next read reports why.
         let _ = self.input.as_ref().map(|input| input.send(bytes));
     }
 
     /// Closes its standard input after everything that was sent.
-    pub fn close_input(&mut self) {
+    pub(crate) fn close_input(&mut self) {
         self.input = None;
     }
 
     /// Returns the next line of its output, or `None` once it has closed its output and exited 0. Skips blank lines.
-    pub fn read<T: DeserializeOwned>(&mut self, deadline: Instant) -> Result<Option<T>, String> {
+    pub(crate) fn read<T: DeserializeOwned>(&mut self, deadline: Instant) -> Result<Option<T>, String> {
         loop {
             let left = deadline.checked_duration_since(Instant::now());
             let what = match left.and_then(|left| self.lines.recv_timeout(left).ok()) {
@@ -117,7 +117,7 @@ impl UserProgram {
     }
 
     /// Returns a sentence that names the program, says `what` it did, and quotes the end of its standard error.
-    pub fn error(&self, what: impl Display) -> String {
+    pub(crate) fn error(&self, what: impl Display) -> String {
         let tail = log_tail(self.stderr.path(), 3);
         match tail.lines().map(|line| excerpt(line.as_bytes())).join(" | ") {
             tail if tail.is_empty() => format!("{} {what}", self.title),

@@ -37,7 +37,7 @@ impl Assessed {
     }
 
     /// Combines rendered properties with what was stored about them. Returns `None` if the two do not belong together.
-    pub fn restore(rows: &[Property], stored: Vec<StoredAssessment>) -> Option<Vec<Self>> {
+    pub(crate) fn restore(rows: &[Property], stored: Vec<StoredAssessment>) -> Option<Vec<Self>> {
         let restore = |(row, stored): (&Property, StoredAssessment)| {
             let assessment = Assessment {
                 conclusion: stored.result,
@@ -50,7 +50,7 @@ impl Assessed {
         (rows.len() == stored.len()).then(|| rows.iter().zip(stored).map(restore).collect())?
     }
 
-    pub fn to_stored(&self) -> StoredAssessment {
+    pub(crate) fn to_stored(&self) -> StoredAssessment {
         StoredAssessment {
             id: self.id.clone(),
             result: self.assessment.conclusion.clone(),
@@ -59,19 +59,19 @@ impl Assessed {
         }
     }
 
-    pub fn id(&self) -> &str {
+    pub(crate) fn id(&self) -> &str {
         &self.id
     }
 
-    pub fn title(&self) -> &Note {
+    pub(crate) fn title(&self) -> &Note {
         &self.title
     }
 
-    pub fn class(&self) -> PropertyClass {
+    pub(crate) fn class(&self) -> PropertyClass {
         self.class
     }
 
-    pub fn verdict(&self) -> Outcome {
+    pub(crate) fn verdict(&self) -> Outcome {
         match &self.assessment.conclusion {
             Conclusion::Held { .. } => Outcome::Pass,
             Conclusion::Violated(_) => Outcome::Fail,
@@ -85,44 +85,44 @@ impl Assessed {
         }
     }
 
-    pub fn witnesses(&self) -> u64 {
+    pub(crate) fn witnesses(&self) -> u64 {
         self.assessment.witnesses()
     }
 
     /// Returns true for a violation or an error. A gap is no failure of the system, and other runs may make up for it.
-    pub fn is_failure(&self) -> bool {
+    pub(crate) fn is_failure(&self) -> bool {
         matches!(self.assessment.conclusion, Conclusion::Violated(_) | Conclusion::Error)
     }
 
-    pub fn gap(&self) -> Option<&Gap> {
+    pub(crate) fn gap(&self) -> Option<&Gap> {
         match &self.assessment.conclusion {
             Conclusion::Untested(gap) => Some(gap),
             _ => None,
         }
     }
 
-    pub fn promise(&self) -> Option<&str> {
+    pub(crate) fn promise(&self) -> Option<&str> {
         self.violation()?.promise.as_deref()
     }
 
-    pub fn causes(&self) -> &[Cause] {
+    pub(crate) fn causes(&self) -> &[Cause] {
         self.violation().map_or(&[], |violation| &violation.causes)
     }
 
-    pub fn quote(&self) -> Option<&str> {
+    pub(crate) fn quote(&self) -> Option<&str> {
         self.violation()?.quote.as_deref()
     }
 
-    pub fn note(&self) -> &Note {
+    pub(crate) fn note(&self) -> &Note {
         &self.assessment.note
     }
 
-    pub fn brief(&self) -> Option<&Note> {
+    pub(crate) fn brief(&self) -> Option<&Note> {
         self.assessment.brief.as_ref()
     }
 
     /// Returns a gap for the same reason and with the same remedy, under another property.
-    pub fn to_gap(&self) -> Assessment {
+    pub(crate) fn to_gap(&self) -> Assessment {
         let gap = Assessment::untested(self.note());
         match self.gap().and_then(Gap::remedy) {
             Some(remedy) => gap.with_remedy(remedy),
@@ -130,42 +130,42 @@ impl Assessed {
         }
     }
 
-    pub fn set_id(&mut self, id: &str) {
+    pub(crate) fn set_id(&mut self, id: &str) {
         id.clone_into(&mut self.id);
     }
 
-    pub fn set_title(&mut self, title: impl Into<Note>) {
+    pub(crate) fn set_title(&mut self, title: impl Into<Note>) {
         self.title = title.into();
     }
 
-    pub fn add_to_note(&mut self, more: impl Into<Note>) {
+    pub(crate) fn add_to_note(&mut self, more: impl Into<Note>) {
         self.assessment.note = self.note().then(more);
     }
 
     /// Changes the assessment, with a method of [`Assessment`].
-    pub fn amend(&mut self, change: impl FnOnce(Assessment) -> Assessment) {
+    pub(crate) fn amend(&mut self, change: impl FnOnce(Assessment) -> Assessment) {
         self.assessment = change(self.assessment.clone());
     }
 
-    pub fn set_causes(&mut self, causes: Vec<Cause>) {
+    pub(crate) fn set_causes(&mut self, causes: Vec<Cause>) {
         if let Conclusion::Violated(violation) = &mut self.assessment.conclusion {
             violation.causes = causes;
         }
     }
 
     /// Withdraws a violation, for a reason that continues its note.
-    pub fn make_undecided(&mut self, reason: impl Into<Note>) {
+    pub(crate) fn make_undecided(&mut self, reason: impl Into<Note>) {
         self.assessment = Assessment::undecided(self.note().then(reason));
     }
 
     /// Keeps a gap from deciding the outcome.
-    pub fn excuse(&mut self, excuse: Excuse) {
+    pub(crate) fn excuse(&mut self, excuse: Excuse) {
         if let Conclusion::Untested(gap) = &mut self.assessment.conclusion {
             gap.excuse = Some(excuse);
         }
     }
 
-    pub fn mark_allowable(&mut self) {
+    pub(crate) fn mark_allowable(&mut self) {
         if let Conclusion::Untested(gap) = &mut self.assessment.conclusion {
             gap.is_allowable = true;
         }
@@ -183,7 +183,7 @@ impl Assessed {
     }
 
     /// Replaces each note. The output layer does that to hide secrets.
-    pub fn reword(&mut self, reword: impl Fn(&Note) -> Note) {
+    pub(crate) fn reword(&mut self, reword: impl Fn(&Note) -> Note) {
         let Assessment {
             conclusion,
             note,

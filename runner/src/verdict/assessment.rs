@@ -16,12 +16,12 @@ pub(crate) struct ObservationCount(NonZeroU64);
 impl ObservationCount {
     pub(super) const ONE: Self = Self(NonZeroU64::MIN);
 
-    pub fn get(self) -> u64 {
+    pub(crate) fn get(self) -> u64 {
         self.0.get()
     }
 
     /// Formats the count with its noun, as in `3 kills`.
-    pub fn format_with_noun(self, noun: &str) -> String {
+    pub(crate) fn format_with_noun(self, noun: &str) -> String {
         plural(self.0.get(), noun)
     }
 }
@@ -90,20 +90,20 @@ pub(crate) enum Excuse {
 }
 
 impl Gap {
-    pub fn excuse(&self) -> Option<Excuse> {
+    pub(crate) fn excuse(&self) -> Option<Excuse> {
         self.excuse
     }
 
     /// Returns true if the gap fails the test, and `--allow-untested` can accept it.
-    pub fn can_be_allowed(&self) -> bool {
+    pub(crate) fn can_be_allowed(&self) -> bool {
         self.is_allowable && self.is_required && self.excuse != Some(Excuse::Allowed)
     }
 
-    pub fn subjects(&self) -> &[String] {
+    pub(crate) fn subjects(&self) -> &[String] {
         &self.subjects
     }
 
-    pub fn remedy(&self) -> Option<&Note> {
+    pub(crate) fn remedy(&self) -> Option<&Note> {
         self.remedy.as_ref()
     }
 }
@@ -111,7 +111,7 @@ impl Gap {
 impl Assessment {
     /// Nothing has refuted the property. It holds if there were any `observations`, and is otherwise untested for
     /// the given reason.
-    pub fn pass_if_observed(
+    pub(crate) fn pass_if_observed(
         observations: impl TryInto<u64>,
         sentence: impl FnOnce(ObservationCount) -> String,
         reason: impl Into<Note>,
@@ -123,12 +123,12 @@ impl Assessment {
     }
 
     /// Like [`Assessment::pass_if_observed`], with a sentence that already has the count and is also true if that is zero.
-    pub fn from_observation_count(observations: impl TryInto<u64>, sentence: String) -> Self {
+    pub(crate) fn from_observation_count(observations: impl TryInto<u64>, sentence: String) -> Self {
         Self::pass_if_observed(observations, |_| sentence.clone(), &sentence)
     }
 
     /// Takes over a verdict from another crate. A pass still needs a witness.
-    pub fn from_external_verdict(verdict: Outcome, observations: impl TryInto<u64>, sentence: String) -> Self {
+    pub(crate) fn from_external_verdict(verdict: Outcome, observations: impl TryInto<u64>, sentence: String) -> Self {
         match verdict {
             Outcome::Pass => Self::from_observation_count(observations, sentence),
             Outcome::Fail => Self::violated(sentence),
@@ -139,53 +139,53 @@ impl Assessment {
     }
 
     /// A user's own check has passed. It counts as witnessed, since only its author knows what could have refuted it.
-    pub fn user_check_passed(sentence: impl Into<Note>) -> Self {
+    pub(crate) fn user_check_passed(sentence: impl Into<Note>) -> Self {
         Self::held(ObservationCount::ONE, sentence)
     }
 
-    pub fn violated(sentence: impl Into<Note>) -> Self {
+    pub(crate) fn violated(sentence: impl Into<Note>) -> Self {
         Self::new(Conclusion::Violated(Violation::default()), sentence)
     }
 
     /// Nothing could have refuted the property.
-    pub fn untested(reason: impl Into<Note>) -> Self {
+    pub(crate) fn untested(reason: impl Into<Note>) -> Self {
         Self::new(Conclusion::Untested(Gap::default()), reason)
     }
 
-    pub fn undecided(reason: impl Into<Note>) -> Self {
+    pub(crate) fn undecided(reason: impl Into<Note>) -> Self {
         Self::new(Conclusion::Undecided, reason)
     }
 
     /// The check itself has failed.
-    pub fn error(error: impl Into<Note>) -> Self {
+    pub(crate) fn error(error: impl Into<Note>) -> Self {
         Self::new(Conclusion::Error, error)
     }
 
     /// Makes a coverage property fail if it is untested, which gives exit code 3.
-    pub fn fail_if_untested(self) -> Self {
+    pub(crate) fn fail_if_untested(self) -> Self {
         self.fail_if_required_and_untested(true)
     }
 
     /// Like [`Assessment::fail_if_untested`], for something that is needed only if the user asked for it.
-    pub fn fail_if_required_and_untested(self, is_required: bool) -> Self {
+    pub(crate) fn fail_if_required_and_untested(self, is_required: bool) -> Self {
         self.with_gap(|gap| gap.is_required = is_required)
     }
 
     /// Says how the user can close the gap, if there is one.
-    pub fn with_remedy(self, remedy: impl Into<Note>) -> Self {
+    pub(crate) fn with_remedy(self, remedy: impl Into<Note>) -> Self {
         self.with_gap(|gap| gap.remedy = Some(remedy.into()))
     }
 
     /// Names what the gap leaves untested, if there is one.
-    pub fn with_subjects(self, names: impl IntoIterator<Item = impl ToString>) -> Self {
+    pub(crate) fn with_subjects(self, names: impl IntoIterator<Item = impl ToString>) -> Self {
         self.with_gap(|gap| gap.subjects.extend(names.into_iter().map(|name| name.to_string())))
     }
 
-    pub fn with_promise(self, promise: &str) -> Self {
+    pub(crate) fn with_promise(self, promise: &str) -> Self {
         self.with_violation(|violation| violation.promise = Some(promise.to_owned()))
     }
 
-    pub fn with_causes(self, causes: impl IntoIterator<Item = Cause>) -> Self {
+    pub(crate) fn with_causes(self, causes: impl IntoIterator<Item = Cause>) -> Self {
         self.with_violation(|violation| {
             for cause in causes {
                 if !violation.causes.contains(&cause) {
@@ -196,11 +196,11 @@ impl Assessment {
     }
 
     /// Adds the system's or the user's own words about a violation.
-    pub fn with_quote(self, quote: &str) -> Self {
+    pub(crate) fn with_quote(self, quote: &str) -> Self {
         self.with_violation(|violation| violation.quote = Some(quote.to_owned()))
     }
 
-    pub fn with_brief(self, brief: Option<impl Into<Note>>) -> Self {
+    pub(crate) fn with_brief(self, brief: Option<impl Into<Note>>) -> Self {
         Self {
             brief: brief.map(Into::into),
             ..self
@@ -208,7 +208,7 @@ impl Assessment {
     }
 
     /// Returns the number of observations that could have refuted a property that holds, and otherwise 0.
-    pub fn witnesses(&self) -> u64 {
+    pub(crate) fn witnesses(&self) -> u64 {
         match self.conclusion {
             Conclusion::Held { witnesses } => witnesses.get(),
             _ => 0,
@@ -216,7 +216,7 @@ impl Assessment {
     }
 
     /// Names the property. Built-in ones go through [`super::BuiltInProperty::property`].
-    pub fn into_property(self, id: &str, title: &str, class: PropertyClass) -> Assessed {
+    pub(crate) fn into_property(self, id: &str, title: &str, class: PropertyClass) -> Assessed {
         // Missing coverage never accuses the store, and nothing else can be required.
         let assessment = match (class, &self.conclusion) {
             (PropertyClass::Coverage, Conclusion::Violated(_)) => Self {

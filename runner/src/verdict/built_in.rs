@@ -15,7 +15,7 @@ macro_rules! built_in {
 
         impl BuiltInProperty {
             #[cfg(test)]
-            pub const ALL: &[(Self, PropertyClass)] = &[$((Self::$name, PropertyClass::$class)),*];
+            pub(crate) const ALL: &[(Self, PropertyClass)] = &[$((Self::$name, PropertyClass::$class)),*];
 
             const fn class_id_and_title(self) -> (PropertyClass, &'static str, &'static str) {
                 match self {
@@ -127,27 +127,27 @@ impl<T: NamedProperty> NamedProperty for &T {
 
 impl BuiltInProperty {
     /// Returns the ID in `report.json`.
-    pub const fn id(self) -> &'static str {
+    pub(crate) const fn id(self) -> &'static str {
         self.class_id_and_title().1
     }
 
     /// Returns the title in reports.
-    pub const fn title(self) -> &'static str {
+    pub(crate) const fn title(self) -> &'static str {
         self.class_id_and_title().2
     }
 
     /// Returns true if `property` is this one, and not a user's check with the same name.
-    pub fn matches(self, property: &impl NamedProperty) -> bool {
+    pub(crate) fn matches(self, property: &impl NamedProperty) -> bool {
         property.id_and_class() == (self.id(), self.class_id_and_title().0)
     }
 
     /// Returns the row of the report.
-    pub fn property(self, assessment: Assessment) -> Assessed {
+    pub(crate) fn property(self, assessment: Assessment) -> Assessed {
         self.property_with_name(self.id(), self.title(), assessment)
     }
 
     /// Returns the row of the report, under another name.
-    pub fn property_with_name(self, id: &str, title: &str, assessment: Assessment) -> Assessed {
+    pub(crate) fn property_with_name(self, id: &str, title: &str, assessment: Assessment) -> Assessed {
         assessment.into_property(id, title, self.class_id_and_title().0)
     }
 
@@ -155,7 +155,7 @@ impl BuiltInProperty {
     /// violated, so it has only two: with a witness, and without one.
     #[cfg(test)]
     #[track_caller]
-    pub fn assert_expected_outcomes<const N: usize>(self, cases: [Assessed; N]) {
+    pub(crate) fn assert_expected_outcomes<const N: usize>(self, cases: [Assessed; N]) {
         use tribunal_history::Outcome::{Fail, Pass, Vacuous};
 
         let is_right = match (

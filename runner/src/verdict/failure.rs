@@ -37,7 +37,7 @@ pub(crate) struct FailureId {
 }
 
 impl FailureId {
-    pub fn of_property(property: &str) -> Self {
+    pub(crate) fn of_property(property: &str) -> Self {
         Self {
             property: property.to_owned(),
             anomaly: None,
@@ -47,7 +47,7 @@ impl FailureId {
         }
     }
 
-    pub fn of_finding(property: &str, finding: &Finding) -> Self {
+    pub(crate) fn of_finding(property: &str, finding: &Finding) -> Self {
         Self {
             anomaly: Some(finding.class),
             operation: revealing_operation(finding),
@@ -56,49 +56,49 @@ impl FailureId {
     }
 
     /// Reads the ID of a failure in a campaign, which ends with the faults of its test. Returns those too.
-    pub fn with_faults(id: &str) -> (Self, &str) {
+    pub(crate) fn with_faults(id: &str) -> (Self, &str) {
         let (identity, faults) = id.rsplit_once('/').unwrap_or((id, ""));
         (Self::from(identity.to_owned()), faults)
     }
 
     #[must_use]
-    pub fn with_cause(mut self, cause: Option<&Cause>) -> Self {
+    pub(crate) fn with_cause(mut self, cause: Option<&Cause>) -> Self {
         self.cause = cause.map(|cause| cause.parts().to_vec()).unwrap_or_default();
         self
     }
 
     #[must_use]
-    pub fn with_promise(mut self, promise: Option<&str>) -> Self {
+    pub(crate) fn with_promise(mut self, promise: Option<&str>) -> Self {
         self.promise = PROMISES.into_iter().find(|known| Some(*known) == promise);
         self
     }
 
-    pub fn property(&self) -> &str {
+    pub(crate) fn property(&self) -> &str {
         &self.property
     }
 
-    pub fn anomaly(&self) -> Option<AnomalyClass> {
+    pub(crate) fn anomaly(&self) -> Option<AnomalyClass> {
         self.anomaly
     }
 
-    pub fn promise(&self) -> Option<&str> {
+    pub(crate) fn promise(&self) -> Option<&str> {
         self.promise
     }
 
-    pub fn cause(&self) -> &[String] {
+    pub(crate) fn cause(&self) -> &[String] {
         &self.cause
     }
 
-    pub fn is_lost_write(&self) -> bool {
+    pub(crate) fn is_lost_write(&self) -> bool {
         self.anomaly == Some(AnomalyClass::LostWrite)
     }
 
-    pub fn is_crash(&self) -> bool {
+    pub(crate) fn is_crash(&self) -> bool {
         [BuiltInProperty::NoCrash.id(), BuiltInProperty::NoPanic.id()].contains(&self.property())
     }
 
     /// Returns true if it names the bug itself. Two such failures are two bugs, even if clients see the same.
-    pub fn names_the_bug(&self) -> bool {
+    pub(crate) fn names_the_bug(&self) -> bool {
         self.is_crash() || self.anomaly == Some(AnomalyClass::BrokenPromise)
     }
 }

@@ -7,14 +7,6 @@ use tribunal_reports::{grouped, plural};
 use super::Assessed;
 use super::{Assessment, BuiltInProperty};
 
-/// Returns the consistency model that a specification is checked by if no other is requested.
-pub fn strongest(specification: &str) -> Consistency {
-    tribunal_checker::specifications()
-        .iter()
-        .find(|known| known.name == specification)
-        .map_or(Consistency::Linearizable, |known| known.consistency)
-}
-
 /// Specifications of services, which are checked by their own guarantees
 /// instead of a consistency model, with the titles of their properties.
 const SERVICES: [(&str, &str); 3] = [
@@ -63,7 +55,7 @@ pub(crate) fn consistency_property(
 }
 
 /// Returns what the headline adds for a valid history in which no operation observed anything.
-pub fn unseen(judgement: Option<&HistoryVerdict>) -> &'static str {
+pub(crate) fn unseen(judgement: Option<&HistoryVerdict>) -> &'static str {
     match judgement.map(|judgement| {
         (
             judgement.outcome,

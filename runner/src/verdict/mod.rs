@@ -22,13 +22,13 @@ pub(crate) use self::cause::{Cause, NO_ERROR, WORDS_SHOWN, stable_words};
 #[cfg(feature = "bundled")]
 pub(crate) use self::failure::equivalent_properties;
 pub(crate) use self::failure::{FailureId, TestFailure, identify_failures, is_from_probe};
+pub(crate) use self::judgement::unseen;
 pub(crate) use self::judgement::{consistency_property, enough_operations_property, no_operations_property};
-pub use self::judgement::{strongest, unseen};
 pub(crate) use self::note::Note;
 pub(crate) use self::order::sort_causes_first;
 
 /// Returns the rank of an outcome in a report: the worst comes first.
-pub fn severity(outcome: Outcome) -> u8 {
+pub(crate) fn severity(outcome: Outcome) -> u8 {
     match outcome {
         Outcome::Fail => 0,
         Outcome::Error => 1,

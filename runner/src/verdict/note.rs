@@ -10,12 +10,12 @@ pub(crate) struct Note(String);
 impl Note {
     /// Returns this note followed by another.
     #[must_use]
-    pub fn then(&self, more: impl Into<Self>) -> Self {
+    pub(crate) fn then(&self, more: impl Into<Self>) -> Self {
         Self(self.0.clone() + &more.into().0)
     }
 
     /// Returns the text. `tests/tidy.rs` allows this only in the output layer.
-    pub fn as_text_to_render(&self) -> &str {
+    pub(crate) fn as_text_to_render(&self) -> &str {
         &self.0
     }
 }

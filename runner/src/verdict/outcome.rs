@@ -70,7 +70,7 @@ pub fn combine(outcomes: impl IntoIterator<Item = RunOutcome>) -> RunOutcome {
 }
 
 /// Returns a number that is higher for an outcome that takes precedence.
-pub const fn rank(outcome: RunOutcome) -> u8 {
+pub(crate) const fn rank(outcome: RunOutcome) -> u8 {
     match outcome {
         RunOutcome::Pass => 0,
         RunOutcome::Inconclusive => 1,
@@ -150,7 +150,7 @@ impl ExitPolicy {
 
     /// Returns the exit code of an interrupted campaign. It is never 0:
     /// a service would take the campaign for complete and not resume it.
-    pub fn code_interrupted(&self, outcome: RunOutcome) -> u8 {
+    pub(crate) fn code_interrupted(&self, outcome: RunOutcome) -> u8 {
         match self.code(outcome) {
             0 => exit_code(RunOutcome::Interrupted),
             code => code,

@@ -56,11 +56,11 @@ impl CoverageGap {
         }
     }
 
-    pub fn id(self) -> &'static str {
+    pub(crate) fn id(self) -> &'static str {
         self.property_and_label().0.id()
     }
 
-    pub fn from_property(property: &Assessed) -> Option<Self> {
+    pub(crate) fn from_property(property: &Assessed) -> Option<Self> {
         Self::value_variants()
             .iter()
             .copied()

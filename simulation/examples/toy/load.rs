@@ -15,7 +15,7 @@ use super::{NODES, store};
 const WITHIN: Duration = Duration::from_millis(500);
 
 /// Writes keys that no other client writes, one after another, and returns the acknowledged ones.
-pub async fn write(world: World, client: u32, end: Duration) -> Vec<String> {
+pub(crate) async fn write(world: World, client: u32, end: Duration) -> Vec<String> {
     let env: SimEnv = world.client(client);
     let mut rng = env.rng(Stream {
         purpose: Purpose::Workload,
@@ -47,7 +47,7 @@ pub async fn write(world: World, client: u32, end: Duration) -> Vec<String> {
 }
 
 /// Makes links unreliable all the time, and applies one fault after another, each undone before the next.
-pub async fn trouble(world: World, end: Duration) {
+pub(crate) async fn trouble(world: World, end: Duration) {
     let stream = Stream {
         purpose: Purpose::Nemesis,
         a: 0,
@@ -105,7 +105,7 @@ pub async fn trouble(world: World, end: Duration) {
 }
 
 /// Returns the whole map, from the first node that can read it linearizably.
-pub async fn read(world: &World) -> BTreeMap<String, u64> {
+pub(crate) async fn read(world: &World) -> BTreeMap<String, u64> {
     let env = world.client(99);
     for node in NODES.iter().cycle() {
         let answer = env

@@ -8,8 +8,8 @@
 //! The store is in `toy/store.rs` and `toy/log.rs`. To simulate your own: run it on `SimRuntime`, give it the disk,
 //! clock and transport of its `SimEnv`, and let it `serve`.
 
-pub mod load;
-pub mod store;
+pub(crate) mod load;
+pub(crate) mod store;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,11 +18,11 @@ use tribunal_history::{MemberId, NodeId};
 use tribunal_simulation::{Host, Settings, Simulation, trace::Digest};
 
 /// The nodes.
-pub const NODES: [u16; 3] = [1, 2, 3];
+pub(crate) const NODES: [u16; 3] = [1, 2, 3];
 
 /// Result of a run.
 #[derive(Debug, PartialEq)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     /// Number of acknowledged writes.
     pub acknowledged: usize,
     /// Keys of acknowledged writes that are lost.
@@ -36,7 +36,7 @@ pub struct Outcome {
 }
 
 /// Runs the cluster for `seconds` under faults, then heals it and looks for the acknowledged writes.
-pub fn run(seed: u64, seconds: u64, acks_before_sync: bool, keep_trace: bool) -> Outcome {
+pub(crate) fn run(seed: u64, seconds: u64, acks_before_sync: bool, keep_trace: bool) -> Outcome {
     let mut simulation = Simulation::new(Settings {
         seed,
         keep_trace,

@@ -30,7 +30,7 @@ mod log;
 
 openraft::declare_raft_types!(
     /// Type configuration of openraft.
-    pub Types:
+    pub(crate) Types:
         D = Put,
         R = u64,
         LeaderId = openraft::vote::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
@@ -39,7 +39,7 @@ openraft::declare_raft_types!(
 
 /// The only command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Put {
+pub(crate) struct Put {
     /// The key.
     pub key: String,
     /// Its new value.
@@ -55,10 +55,10 @@ impl fmt::Display for Put {
 type Raft = openraft::Raft<Types, Machine>;
 
 /// Response to a put: its index in the log, or the leader.
-pub type PutAnswer = Result<u64, Option<u64>>;
+pub(crate) type PutAnswer = Result<u64, Option<u64>>;
 
 /// Runs a member until its process is killed. `acks_before_sync` is the planted bug.
-pub async fn run(env: SimEnv, id: u64, members: Vec<u64>, acks_before_sync: bool) {
+pub(crate) async fn run(env: SimEnv, id: u64, members: Vec<u64>, acks_before_sync: bool) {
     let config = Config {
         heartbeat_interval: 100,
         election_timeout_min: 300,
@@ -95,12 +95,12 @@ pub async fn run(env: SimEnv, id: u64, members: Vec<u64>, acks_before_sync: bool
 }
 
 /// Encodes a message.
-pub fn encode(value: &impl Serialize) -> Bytes {
+pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     postcard::to_vec(value).expect("a value that can be encoded").into()
 }
 
 /// Decodes a message; an invalid one is refused.
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CallError> {
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CallError> {
     postcard::from_bytes(bytes).map_err(|error| CallError::Refused(error.to_string()))
 }
 
@@ -210,7 +210,7 @@ fn no_snapshots() -> io::Error {
 
 /// The map, in memory only.
 #[derive(Clone, Default)]
-pub struct Machine(Arc<Mutex<State>>);
+pub(crate) struct Machine(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {

@@ -27,7 +27,7 @@ use crate::host::{Host, HostIncarnation};
 use crate::runtime::sleep_in_true_time;
 use state::SyncOutcome;
 
-pub use durable::{DurableChanges, DurableView};
+pub use durable::DurableView;
 pub use image::DiskImage;
 pub use settings::{DiskCounters, DiskSettings, UnsyncedWeights};
 pub(crate) use state::DiskState;

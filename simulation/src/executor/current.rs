@@ -33,13 +33,7 @@ impl Drop for EnterGuard {
 
 /// Runs `work` with `owner` as the current owner.
 pub(crate) fn with_owner<T>(owner: HostIncarnation, work: impl FnOnce() -> T) -> T {
-    struct RestoreOwnerGuard(HostIncarnation);
-    impl Drop for RestoreOwnerGuard {
-        fn drop(&mut self) {
-            OWNER.set(self.0);
-        }
-    }
-    let _restore = RestoreOwnerGuard(OWNER.replace(owner));
+    let _restore = std::mem::DropGuard::new(OWNER.replace(owner), |before| OWNER.set(before));
     work()
 }
 

@@ -134,6 +134,7 @@ pub(super) fn crash_here() -> ! {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -34,7 +34,7 @@ use stream::Pipe;
 pub use rule::CallDecision;
 pub use settings::{Cut, LinkCounters, LinkSettings};
 pub use stream::SimStream;
-pub use transport::SimTransport;
+pub(crate) use transport::SimTransport;
 
 /// The future of a response.
 pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + Send>>;

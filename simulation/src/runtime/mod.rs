@@ -27,7 +27,7 @@ use crate::host::{Host, HostIncarnation};
 use crate::random::nanos;
 
 pub use join::{JoinError, JoinHandle};
-pub use watch::{SimWatch, SimWatchReceiver, SimWatchSender};
+pub(crate) use watch::SimWatch;
 
 /// openraft's async runtime in virtual time. Its static functions act on the running simulation. An instance is a
 /// separate simulation without nodes, for tests of the runtime itself.

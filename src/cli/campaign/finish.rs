@@ -20,7 +20,7 @@ use crate::cli::exit::{CommandResult, FatalError, usage_error};
 
 /// Flags of `tribunal campaign` and `tribunal merge` for their results.
 #[derive(Clone, Debug, Args)]
-pub struct FinishArgs {
+pub(crate) struct FinishArgs {
     /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
@@ -32,7 +32,7 @@ pub struct FinishArgs {
 
 /// The flags for results that `tribunal run` does not have.
 #[derive(Clone, Debug, Args)]
-pub struct ResultArgs {
+pub(crate) struct ResultArgs {
     /// Directory for the results; interrupted work in it is resumed, and finished work is done again [default: a new one in --runs-dir]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -53,17 +53,17 @@ pub struct ResultArgs {
 }
 
 impl ResultArgs {
-    pub fn baseline(&self) -> Option<&Path> {
+    pub(crate) fn baseline(&self) -> Option<&Path> {
         self.baseline.as_deref()
     }
 
-    pub fn out_dir(&self) -> Option<&Path> {
+    pub(crate) fn out_dir(&self) -> Option<&Path> {
         self.out.as_deref()
     }
 }
 
 impl FinishArgs {
-    pub fn new(results: ResultArgs, runs_dir: PathBuf) -> Self {
+    pub(crate) fn new(results: ResultArgs, runs_dir: PathBuf) -> Self {
         Self {
             runs_dir,
             results,
@@ -71,12 +71,12 @@ impl FinishArgs {
         }
     }
 
-    pub fn out_dir(&self) -> Option<&Path> {
+    pub(crate) fn out_dir(&self) -> Option<&Path> {
         self.results.out_dir()
     }
 
     /// Opens the directory for the results. `system` is the fingerprint of what is tested.
-    pub fn open_results(
+    pub(crate) fn open_results(
         &self,
         plan: CampaignPlan,
         system: Option<String>,
@@ -125,7 +125,7 @@ impl FinishArgs {
 
     /// Loads the campaign to compare with. The first campaign has none to compare with yet, which is printed and no
     /// error; a summary that cannot be read is an error.
-    pub fn load_baseline(&self) -> anyhow::Result<Option<CampaignSummary>> {
+    pub(crate) fn load_baseline(&self) -> anyhow::Result<Option<CampaignSummary>> {
         let Some(dir) = &self.results.baseline else {
             return Ok(None);
         };
@@ -148,7 +148,7 @@ impl FinishArgs {
     }
 
     /// Writes the reports beside the results, prints the summary, and returns the exit code.
-    pub fn report_results(
+    pub(crate) fn report_results(
         &self,
         results: &Results,
         baseline: Option<&CampaignSummary>,

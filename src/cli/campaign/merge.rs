@@ -10,7 +10,7 @@ use crate::cli::exit::{CommandResult, usage_error};
 
 /// Flags of `tribunal merge`.
 #[derive(Clone, Debug, Args)]
-pub struct MergeArgs {
+pub(crate) struct MergeArgs {
     /// Result directories of the shards
     #[arg(required = true, value_name = "DIR")]
     directories: Vec<PathBuf>,
@@ -19,7 +19,7 @@ pub struct MergeArgs {
 }
 
 /// Runs `tribunal merge`.
-pub fn run(args: MergeArgs) -> CommandResult {
+pub(crate) fn run(args: MergeArgs) -> CommandResult {
     let shards = Shards::find(&args.directories).map_err(usage_error)?;
     let baseline = args.finish.load_baseline()?;
 

@@ -27,7 +27,7 @@ use super::values::positive_duration;
 
 /// Flags of `tribunal campaign`.
 #[derive(Clone, Debug, Args)]
-pub struct CampaignArgs {
+pub(crate) struct CampaignArgs {
     /// Campaign file, such as campaigns/nightly.toml
     file: PathBuf,
     /// Test this system instead, for example a version with a fix
@@ -73,7 +73,7 @@ fn reuse_policy(shard: Option<Shard>) -> Reuse {
 }
 
 /// Runs `tribunal campaign`.
-pub fn run(args: CampaignArgs) -> CommandResult {
+pub(crate) fn run(args: CampaignArgs) -> CommandResult {
     let shard = args.shard.unwrap_or(Shard::WHOLE);
     let mut campaign = Campaign::load(&args.file, args.block, shard, args.system.as_deref()).map_err(usage_error)?;
     ignored::warn(campaign.ignored_settings());

@@ -46,7 +46,7 @@ const COVERING: usize = 8;
     mut_arg("name", |arg| arg.hide(true)),
     mut_arg("no_sensitivity", |arg| arg.hide(true))
 )]
-pub struct SearchArgs {
+pub(crate) struct SearchArgs {
     /// How long to search
     #[arg(long, default_value = "10m", value_parser = positive_duration, value_name = "TIME")]
     budget: Duration,
@@ -66,7 +66,7 @@ pub struct SearchArgs {
 }
 
 /// Runs `tribunal search`.
-pub fn run(args: SearchArgs) -> CommandResult {
+pub(crate) fn run(args: SearchArgs) -> CommandResult {
     let shard = args.shard.unwrap_or(Shard::WHOLE);
     let mut search = Search::new(&args.config, args.budget, shard, args.results.out_dir()).map_err(usage_error)?;
     if let Some(jobs) = args.jobs {

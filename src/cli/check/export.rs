@@ -12,7 +12,7 @@ use super::{CheckArgs, TerminalMonitor};
 
 /// Flags for exporting.
 #[derive(Clone, Debug, Args)]
-pub struct ExportArgs {
+pub(crate) struct ExportArgs {
     /// Convert the history to this format instead of checking it
     #[arg(long, value_name = "FORMAT", requires = "out")]
     export: Option<ExportFormat>,
@@ -26,7 +26,7 @@ pub struct ExportArgs {
 
 impl ExportArgs {
     /// Returns the format, if the history is to be exported.
-    pub fn format(&self) -> Option<ExportFormat> {
+    pub(crate) fn format(&self) -> Option<ExportFormat> {
         self.export
     }
 }

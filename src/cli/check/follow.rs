@@ -94,7 +94,7 @@ fn print_summary(input: &HistoryInput, result: &FollowResult, violations: u64) {
 }
 
 /// Describes a violation for people who watch it happen.
-pub fn describe_violation(violation: &Violation) -> String {
+pub(crate) fn describe_violation(violation: &Violation) -> String {
     format!(
         "VIOLATED at {}, event {}: {}: {}",
         moment(violation.time_ns),

@@ -27,7 +27,7 @@ mod progress;
 
 /// Flags of `tribunal check`.
 #[derive(Clone, Debug, Args)]
-pub struct CheckArgs {
+pub(crate) struct CheckArgs {
     /// History files or run directories, or - for standard input. Formats such as those of Jepsen, Porcupine and CSV
     /// are detected automatically, also under gzip
     #[arg(required = true, value_name = "FILE")]
@@ -124,7 +124,7 @@ impl CheckArgs {
 }
 
 /// Runs `tribunal check`, and returns the worst exit code of all files.
-pub fn run(mut args: CheckArgs) -> CommandResult {
+pub(crate) fn run(mut args: CheckArgs) -> CommandResult {
     let request = args.take_request().map_err(usage_error)?;
     let mut progress = args.after.clone().unwrap_or_default();
     progress.total = args.files.len();

@@ -30,7 +30,7 @@ pub(super) struct TerminalMonitor {
 
 impl TerminalMonitor {
     /// Creates a monitor whose limits apply only to searches.
-    pub fn new(args: &CheckArgs) -> Self {
+    pub(crate) fn new(args: &CheckArgs) -> Self {
         Self {
             limits: Limits::new(args.check_memory, args.check_time.unwrap_or(DEFAULT_CHECK_TIME)),
             steps: args.check_steps,
@@ -40,7 +40,7 @@ impl TerminalMonitor {
     }
 
     /// Creates a monitor that prints a verdict and ends the process as soon as a limit is exceeded.
-    pub fn enforcing_limits(args: &CheckArgs, history: &Path, progress: &FileProgress) -> Self {
+    pub(crate) fn enforcing_limits(args: &CheckArgs, history: &Path, progress: &FileProgress) -> Self {
         let mut monitor = Self::new(args);
         let violation = Arc::clone(&monitor.violation);
         let history = history.to_owned();
@@ -75,7 +75,7 @@ impl TerminalMonitor {
         monitor
     }
 
-    pub fn lift_time_limit(&self) {
+    pub(crate) fn lift_time_limit(&self) {
         self.watchdog.iter().for_each(LimitWatchdog::lift_time_limit);
     }
 }

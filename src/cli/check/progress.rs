@@ -18,12 +18,12 @@ pub(super) struct FileProgress {
 }
 
 impl FileProgress {
-    pub fn parse(text: &str) -> serde_json::Result<Self> {
+    pub(crate) fn parse(text: &str) -> serde_json::Result<Self> {
         serde_json::from_str(text)
     }
 
     /// Adds the outcome of the next file, or the exit code of its error.
-    pub fn add(&mut self, result: Result<RunOutcome, u8>) {
+    pub(crate) fn add(&mut self, result: Result<RunOutcome, u8>) {
         self.checked += 1;
         match result {
             Ok(outcome) if self.outcomes.contains(&outcome) => {}
@@ -33,14 +33,14 @@ impl FileProgress {
     }
 
     /// Only a violation that fails the command is worse than a file without a verdict.
-    pub fn exit_code(&self, policy: &ExitPolicy) -> u8 {
+    pub(crate) fn exit_code(&self, policy: &ExitPolicy) -> u8 {
         let code = policy.code_of_all(self.outcomes.iter().copied());
         let is_violation = code == exit_code(RunOutcome::Violation) && !policy.expect_fail;
         self.error.filter(|_| !is_violation).unwrap_or(code)
     }
 
     /// Returns the verdict of the worst file.
-    pub fn verdict(&self) -> &'static str {
+    pub(crate) fn verdict(&self) -> &'static str {
         match (combine(self.outcomes.iter().copied()), self.error) {
             (worst @ RunOutcome::Violation, _) | (worst, None) => terminal::verdict(worst),
             (_, Some(EXIT_USAGE)) => "INVALID INPUT",

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Opens the file with the first command that works. As usual, `BROWSER` lists commands separated by colons, and `%s`
 /// stands for the URL.
-pub fn open(page: &Path) -> anyhow::Result<()> {
+pub(crate) fn open(page: &Path) -> anyhow::Result<()> {
     let page = page
         .canonicalize()
         .with_context(|| format!("cannot open {}", page.display()))?;

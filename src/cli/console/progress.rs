@@ -28,11 +28,11 @@ const VIOLATIONS_MAX: usize = 3;
 
 /// Limits how often plain lines of progress are printed.
 #[derive(Default)]
-pub struct Throttle(Mutex<Duration>);
+pub(crate) struct Throttle(Mutex<Duration>);
 
 impl Throttle {
     /// Returns true if the next line is due, `elapsed` after the start.
-    pub fn is_due(&self, elapsed: Duration) -> bool {
+    pub(crate) fn is_due(&self, elapsed: Duration) -> bool {
         let mut last = lock(&self.0);
         let is_due = elapsed >= *last + PLAIN_EVERY;
         if is_due {
@@ -58,7 +58,7 @@ fn new_progress_bar(length: Option<u64>, template: &str) -> Option<ProgressBar> 
 }
 
 /// Shows the progress of many runs on standard error, until it is dropped.
-pub struct BatchProgressDisplay {
+pub(crate) struct BatchProgressDisplay {
     bar: Option<ProgressBar>,
     lines: Throttle,
     total: Option<u64>,
@@ -70,7 +70,7 @@ pub struct BatchProgressDisplay {
 
 impl BatchProgressDisplay {
     /// Creates a display for `total` runs, each of which is called a `noun`. Their number is none if it is unlimited.
-    pub fn new(total: Option<u64>, noun: &'static str) -> Self {
+    pub(crate) fn new(total: Option<u64>, noun: &'static str) -> Self {
         let of = total.map_or_else(|| format!(" {noun}s"), |total| format!(" of {total} {noun}s"));
         let bar = new_progress_bar(total, &format!("{{elapsed}} {{pos}}{of} {{wide_bar:.green}} {{msg}}"));
         Self {
@@ -84,7 +84,7 @@ impl BatchProgressDisplay {
     }
 
     /// Creates a display for as many runs as fit into a budget.
-    pub fn with_budget(budget: Duration, noun: &'static str) -> Self {
+    pub(crate) fn with_budget(budget: Duration, noun: &'static str) -> Self {
         Self {
             bar: new_progress_bar(Some(budget.as_secs()), "{bar:10.green} {prefix} {wide_msg}"),
             lines: Throttle::default(),
@@ -96,7 +96,7 @@ impl BatchProgressDisplay {
     }
 
     /// Shows the rest of the budget, and the run that was started last.
-    pub fn show_time_left(&self, left: Duration, current: &str) {
+    pub(crate) fn show_time_left(&self, left: Duration, current: &str) {
         if let Some((bar, budget)) = self.bar.as_ref().zip(self.budget) {
             bar.set_position(budget.saturating_sub(left).as_secs());
             bar.set_prefix(format!(
@@ -108,14 +108,14 @@ impl BatchProgressDisplay {
     }
 
     /// Shows a run that did not pass.
-    pub fn show_failing_run(&self, line: &str) {
+    pub(crate) fn show_failing_run(&self, line: &str) {
         if self.failing.fetch_add(1, Ordering::Relaxed) < FAILING_MAX {
             output::print_above_bar(self.bar.as_ref(), line);
         }
     }
 
     /// Shows that `done` runs have ended, and their counts.
-    pub fn show_counts(&self, elapsed: Duration, done: u64, counts: &str) {
+    pub(crate) fn show_counts(&self, elapsed: Duration, done: u64, counts: &str) {
         if let Some(bar) = self.bar.as_ref().filter(|_| self.budget.is_some()) {
             bar.set_message(format!("· {}, {counts}", counted(done as usize, self.noun)));
         } else if let Some(bar) = &self.bar {
@@ -132,13 +132,13 @@ impl BatchProgressDisplay {
 }
 
 /// Shows the progress of a task without a known end in one line that changes. A log gets that line only once a minute.
-pub struct StatusLine {
+pub(crate) struct StatusLine {
     bar: Option<ProgressBar>,
     logged_minutes: u64,
 }
 
 impl StatusLine {
-    pub fn new(name: String) -> Self {
+    pub(crate) fn new(name: String) -> Self {
         let bar = new_progress_bar(None, "{prefix:.bold} {spinner:.green} {elapsed} {wide_msg}");
         Self {
             bar: bar.map(|bar| bar.with_prefix(name)),
@@ -146,7 +146,7 @@ impl StatusLine {
         }
     }
 
-    pub fn show(&mut self, elapsed: Duration, line: String) {
+    pub(crate) fn show(&mut self, elapsed: Duration, line: String) {
         let minutes = elapsed.as_secs() / 60;
         if let Some(bar) = &self.bar {
             bar.set_message(line);
@@ -157,7 +157,7 @@ impl StatusLine {
 }
 
 /// Shows the progress of one run on standard error.
-pub struct ProgressDisplay {
+pub(crate) struct ProgressDisplay {
     bar: Option<ProgressBar>,
     lines: Throttle,
     stage: Mutex<Option<Stage>>,
@@ -169,7 +169,7 @@ pub struct ProgressDisplay {
 
 impl ProgressDisplay {
     /// Creates a display for a run whose phase under faults has this length.
-    pub fn new(time_limit: Duration) -> Self {
+    pub(crate) fn new(time_limit: Duration) -> Self {
         let bar = new_progress_bar(Some(time_limit.as_millis() as u64), OPEN_ENDED);
         Self {
             bar: bar.inspect(|bar| bar.enable_steady_tick(Duration::from_millis(250))),
@@ -182,7 +182,7 @@ impl ProgressDisplay {
     }
 
     /// Clears the display.
-    pub fn finish(&self) {
+    pub(crate) fn finish(&self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
         }

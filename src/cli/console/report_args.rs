@@ -12,7 +12,7 @@ use super::results;
 
 /// Flags of every such command.
 #[derive(Clone, Debug, Args)]
-pub struct ReportArgs {
+pub(crate) struct ReportArgs {
     /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     pub runs_dir: PathBuf,
@@ -30,12 +30,16 @@ pub struct ReportArgs {
 
 impl ReportArgs {
     /// Returns true if standard output may have details besides the report.
-    pub fn prints_text(&self) -> bool {
+    pub(crate) fn prints_text(&self) -> bool {
         !self.json && !super::output::is_quiet()
     }
 
     /// Writes the report, prints it or its closing lines, and returns the exit code. `arguments` repeat the command.
-    pub fn write_and_print_report(&self, mut report: ReportWithoutHistory, arguments: &str) -> anyhow::Result<u8> {
+    pub(crate) fn write_and_print_report(
+        &self,
+        mut report: ReportWithoutHistory,
+        arguments: &str,
+    ) -> anyhow::Result<u8> {
         report.allow_untested(&self.coverage);
         let command = format!("{} {arguments}", program());
         let (report, dir) = report.write(&self.runs_dir, command, &self.verdict.exit_policy(self.expect_fail))?;
@@ -47,7 +51,7 @@ impl ReportArgs {
 }
 
 /// Returns a flag with its value, to be appended to the arguments that repeat a command.
-pub fn duration_argument(flag: &str, time: Duration) -> String {
+pub(crate) fn duration_argument(flag: &str, time: Duration) -> String {
     let value = humantime::format_duration(time).to_string().replace(' ', "");
     format!(" --{flag} {value}")
 }

@@ -18,7 +18,7 @@ use crate::cli::recorded::rerun;
 
 /// The flags of every command that ends with a verdict and a page.
 #[derive(Clone, Debug, Args)]
-pub struct VerdictArgs {
+pub(crate) struct VerdictArgs {
     /// Outcomes that cause a non-zero exit code
     #[arg(
         hide_short_help = true,
@@ -34,14 +34,14 @@ pub struct VerdictArgs {
 }
 
 impl VerdictArgs {
-    pub fn exit_policy(&self, expect_fail: bool) -> ExitPolicy {
+    pub(crate) fn exit_policy(&self, expect_fail: bool) -> ExitPolicy {
         ExitPolicy {
             fail_on: self.fail_on.iter().copied().collect(),
             expect_fail,
         }
     }
 
-    pub fn open_if_requested(&self, page: &Path) {
+    pub(crate) fn open_if_requested(&self, page: &Path) {
         if self.open {
             open_in_browser(page);
         }
@@ -49,7 +49,7 @@ impl VerdictArgs {
 }
 
 /// Returns a run for each failure of the search, campaign or sweep in `dir`. Any other directory stands for itself.
-pub fn failing_runs(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
+pub(crate) fn failing_runs(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
     if !dir.join(SUMMARY_FILE).exists() {
         return Ok(vec![dir.to_owned()]);
     }
@@ -89,7 +89,7 @@ pub fn failing_runs(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Prints the report that was written to `dir`, as JSON or as its closing lines.
-pub fn print_report(report: &Report, dir: &Path, json: bool) {
+pub(crate) fn print_report(report: &Report, dir: &Path, json: bool) {
     if json {
         return output::print_json_record(report);
     }
@@ -99,7 +99,7 @@ pub fn print_report(report: &Report, dir: &Path, json: bool) {
 }
 
 /// Returns the run or campaign that finished last.
-pub fn newest_run(runs_dir: &Path) -> anyhow::Result<index::Entry> {
+pub(crate) fn newest_run(runs_dir: &Path) -> anyhow::Result<index::Entry> {
     index::newest(runs_dir).with_context(|| {
         let dir = runs_dir.display();
         let program = program();
@@ -108,7 +108,7 @@ pub fn newest_run(runs_dir: &Path) -> anyhow::Result<index::Entry> {
 }
 
 /// Updates `index.html` in the runs directory. A failure is only a warning, since the result itself is safe.
-pub fn update_index(runs_dir: &Path) {
+pub(crate) fn update_index(runs_dir: &Path) {
     match index::update(runs_dir) {
         // The directory has a page of its own, or no run has created it.
         Err(error) if !matches!(error.kind(), ErrorKind::AlreadyExists | ErrorKind::NotFound) => {
@@ -122,14 +122,14 @@ pub fn update_index(runs_dir: &Path) {
 }
 
 /// Updates the list of runs that the run directory `dir` belongs to.
-pub fn add_to_index(dir: &Path) {
+pub(crate) fn add_to_index(dir: &Path) {
     if let Some(runs_dir) = dir.parent().and_then(Path::parent) {
         update_index(runs_dir);
     }
 }
 
 /// Opens a page. A failure is only a warning, so that the exit code still reports the verdict.
-pub fn open_in_browser(page: &Path) {
+pub(crate) fn open_in_browser(page: &Path) {
     if let Err(error) = browser::open(page) {
         say!("warning: {error:#}");
     }

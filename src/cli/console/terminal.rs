@@ -48,10 +48,10 @@ const VERDICTS: [(&str, Color); 18] = [
 ];
 
 /// Returns the word for an outcome, as in the banner of a report.
-pub use tribunal_reports::run_outcome as verdict;
+pub(crate) use tribunal_reports::run_outcome as verdict;
 
 /// Prints the closing lines to standard output. With `--quiet`, only the paths of reports and the last line remain.
-pub fn print_closing_lines(text: &str) {
+pub(crate) fn print_closing_lines(text: &str) {
     let text = printed(text.trim_end());
     let mut lines: Vec<&str> = text.lines().collect();
     let verdict = lines.pop();
@@ -62,12 +62,12 @@ pub fn print_closing_lines(text: &str) {
 }
 
 /// Wraps a message for standard error, and colors its first word, such as `error:`.
-pub fn colored_for_stderr(text: &str) -> String {
+pub(crate) fn colored_for_stderr(text: &str) -> String {
     color_verdict(&wrap(text, &Term::stderr()), Style::new().for_stderr())
 }
 
 /// Wraps text at words if it goes to a terminal.
-pub fn wrap(text: &str, term: &Term) -> String {
+pub(crate) fn wrap(text: &str, term: &Term) -> String {
     if !term.is_term() {
         return text.to_owned();
     }

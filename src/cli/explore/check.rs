@@ -19,7 +19,7 @@ use tribunal_runner::grouped;
 
 /// Flags of `tribunal explore check`.
 #[derive(Clone, Debug, Args)]
-pub struct CheckArgs {
+pub(crate) struct CheckArgs {
     /// Protocol layers to check, one after another: basic, core, failovers, reads, members, snapshots, messages
     /// [default: all except basic, or the layer of --defect]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
@@ -40,7 +40,7 @@ pub struct CheckArgs {
 }
 
 /// Runs `tribunal explore check`.
-pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
+pub(crate) fn run(args: &CheckArgs) -> anyhow::Result<u8> {
     let plan = plan(&args.layer, &args.bounds)?;
     require_visible_defect(&plan.iter().map(|(_, scope)| scope).collect_vec())?;
 

@@ -27,12 +27,12 @@ pub(super) fn store_defect(name: &str) -> Result<Defect, String> {
 }
 
 /// Returns true if the bundled store has a defect of this name.
-pub fn is_in_store(name: &str) -> bool {
+pub(crate) fn is_in_store(name: &str) -> bool {
     name.parse::<Defect>().is_ok()
 }
 
 /// Returns a better message if the name that the store has rejected is one of the model's.
-pub fn explain_model_defect(error: &UnknownDefect) -> Option<String> {
+pub(crate) fn explain_model_defect(error: &UnknownDefect) -> Option<String> {
     let is_rejected = |name: &str| name.parse::<Defect>().as_ref() == Err(error);
     let defect = ModelDefect::ALL.into_iter().find(|defect| is_rejected(defect.name()))?;
     Some(format!(

@@ -1,7 +1,7 @@
 //! `tribunal explore`: explores a model of the protocol, completely within bounds.
 
 mod check;
-pub mod defects;
+pub(crate) mod defects;
 mod replay;
 mod serve;
 mod validate;
@@ -19,7 +19,7 @@ use tribunal_runner::run_dir;
 /// Flags of `tribunal explore`.
 #[derive(Clone, Debug, Args)]
 #[command(arg_required_else_help = true)]
-pub struct ExploreArgs {
+pub(crate) struct ExploreArgs {
     #[command(subcommand)]
     how: ExploreCommand,
 }
@@ -112,7 +112,7 @@ fn require_visible_defect(scopes: &[&Scope]) -> anyhow::Result<()> {
 }
 
 /// Runs `tribunal explore`.
-pub fn run(args: ExploreArgs) -> CommandResult {
+pub(crate) fn run(args: ExploreArgs) -> CommandResult {
     let begin = |report: &ReportArgs| {
         run_dir::writable(&report.runs_dir, "explore")?;
         warn_if_debug_build("exploring");

@@ -17,7 +17,7 @@ use crate::cli::process::interrupt;
 
 /// Flags of `tribunal explore replay`.
 #[derive(Clone, Debug, Args)]
-pub struct ReplayArgs {
+pub(crate) struct ReplayArgs {
     /// Number of nodes
     #[arg(short, long, default_value_t = 3, value_name = "N")]
     nodes: u8,
@@ -41,7 +41,7 @@ pub struct ReplayArgs {
 }
 
 /// Runs `tribunal explore replay`.
-pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
+pub(crate) fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
     let scope = Scope {
         nodes: args.nodes,
         founders: args.nodes,

@@ -12,7 +12,7 @@ use crate::cli::exit::{CommandResult, usage_error};
 
 /// Flags of `tribunal explore serve`.
 #[derive(Clone, Debug, Args)]
-pub struct ServeArgs {
+pub(crate) struct ServeArgs {
     /// Protocol layer: basic, core, failovers, reads, members, snapshots or messages
     #[arg(long, value_name = "NAME")]
     layer: Option<ModelLayer>,
@@ -24,7 +24,7 @@ pub struct ServeArgs {
 }
 
 /// Runs `tribunal explore serve` until it is interrupted.
-pub fn run(args: &ServeArgs) -> CommandResult {
+pub(crate) fn run(args: &ServeArgs) -> CommandResult {
     let scope = args.bounds.scope(args.layer).map_err(usage_error)?;
     require_visible_defect(&[&scope]).map_err(usage_error)?;
     // Fail before the address is printed. The server binds it again.

@@ -17,7 +17,7 @@ use crate::cli::values::{Seeds, seeds};
 
 /// Flags of `tribunal explore validate`.
 #[derive(Clone, Debug, Args)]
-pub struct ValidateArgs {
+pub(crate) struct ValidateArgs {
     /// Run directories of the bundled store, simulated or real
     #[arg(required_unless_present = "seeds", conflicts_with = "seeds", value_name = "RUN")]
     runs: Vec<PathBuf>,
@@ -34,7 +34,7 @@ pub struct ValidateArgs {
 }
 
 /// Runs `tribunal explore validate`.
-pub fn run(args: &ValidateArgs) -> anyhow::Result<u8> {
+pub(crate) fn run(args: &ValidateArgs) -> anyhow::Result<u8> {
     let interrupted = interrupt::install_flag()?;
     // The result of a single run is the verdict, and is printed only once.
     let is_single = args

@@ -15,7 +15,7 @@ use tribunal_runner::program::program;
 
 /// Flags of `tribunal explore walk`.
 #[derive(Clone, Debug, Args)]
-pub struct WalkArgs {
+pub(crate) struct WalkArgs {
     /// Protocol layer: basic, core, failovers, reads, members, snapshots or messages
     #[arg(long, value_name = "NAME")]
     layer: Option<ModelLayer>,
@@ -35,7 +35,7 @@ pub struct WalkArgs {
 }
 
 /// Runs `tribunal explore walk`.
-pub fn run(args: &WalkArgs) -> anyhow::Result<u8> {
+pub(crate) fn run(args: &WalkArgs) -> anyhow::Result<u8> {
     let mut scope = args.bounds.scope(args.layer)?;
     require_visible_defect(&[&scope])?;
     // Smaller bounds can be explored completely, so random traces use the largest ones by default.

@@ -11,14 +11,14 @@ use crate::cli::exit::CommandResult;
 
 /// Flags of `tribunal completions`.
 #[derive(Clone, Debug, Args)]
-pub struct CompletionsArgs {
+pub(crate) struct CompletionsArgs {
     /// Shell to complete commands in
     shell: Shell,
 }
 
 /// Flags of `tribunal schema`.
 #[derive(Clone, Debug, Args)]
-pub struct SchemaArgs {
+pub(crate) struct SchemaArgs {
     /// Kind of file
     file: FileKind,
 }
@@ -32,7 +32,7 @@ enum FileKind {
 }
 
 /// Runs `tribunal schema`.
-pub fn print_schema(args: &SchemaArgs) -> CommandResult {
+pub(crate) fn print_schema(args: &SchemaArgs) -> CommandResult {
     let schema = match args.file {
         FileKind::System => tribunal_runner::schema::system(),
         FileKind::Campaign => tribunal_runner::schema::campaign(),
@@ -42,7 +42,7 @@ pub fn print_schema(args: &SchemaArgs) -> CommandResult {
 }
 
 /// Runs `tribunal completions`.
-pub fn print_completions(args: &CompletionsArgs) -> CommandResult {
+pub(crate) fn print_completions(args: &CompletionsArgs) -> CommandResult {
     // The generators would also offer the internal commands, whose names break the script for Bash.
     let all = help::command();
     let mut command = Command::new("tribunal")
@@ -56,7 +56,7 @@ pub fn print_completions(args: &CompletionsArgs) -> CommandResult {
 }
 
 /// Runs `tribunal man`, which prints a single page for all commands.
-pub fn print_man_page() -> CommandResult {
+pub(crate) fn print_man_page() -> CommandResult {
     let mut root = help::command();
     root.build();
     let mut page = Vec::new();

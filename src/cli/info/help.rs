@@ -38,7 +38,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
 const OTHER: &str = "Reference";
 
 /// Examples of each command, as a description and the arguments of `tribunal`. A test parses all of them.
-pub const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
+pub(crate) const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     ("demo", &[("Catch the bug and open its report", "demo --open")]),
     (
         "init",
@@ -229,7 +229,7 @@ pub const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
 ];
 
 /// The exit codes, in short. `docs/reference/exit-codes.md` explains them.
-pub const EXIT_CODES: [(u8, &str); 7] = [
+pub(crate) const EXIT_CODES: [(u8, &str); 7] = [
     (0, "PASS: no violation was found"),
     (1, "FAIL: a property was violated"),
     (
@@ -243,7 +243,7 @@ pub const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The environment variables that Tribunal reads.
-pub const ENVIRONMENT: [(&str, &str); 14] = [
+pub(crate) const ENVIRONMENT: [(&str, &str); 14] = [
     ("BROWSER", "The command that --open runs. The default is xdg-open."),
     ("NO_COLOR", "Turns color off, unless --color turns it on."),
     (
@@ -295,7 +295,7 @@ const TERMINAL_WIDTH_MAX: usize = 100;
 const PLAIN_WIDTH: usize = 80;
 
 /// Returns the definition of the command line, with its complete help.
-pub fn command() -> Command {
+pub(crate) fn command() -> Command {
     let mut command = Cli::command().styles(STYLES);
     command = match Term::stdout().is_term() {
         true => command.max_term_width(TERMINAL_WIDTH_MAX),
@@ -333,7 +333,7 @@ pub fn command() -> Command {
 }
 
 /// Returns the visible commands under their headings.
-pub fn command_groups(root: &Command) -> Vec<(&'static str, Vec<&Command>)> {
+pub(crate) fn command_groups(root: &Command) -> Vec<(&'static str, Vec<&Command>)> {
     let find = |names: &[&str]| names.iter().filter_map(|name| root.find_subcommand(name)).collect();
     let is_grouped = |name| GROUPS.iter().any(|(_, names)| names.contains(&name));
     let others = subcommands(root).filter(|command| !is_grouped(command.get_name()));
@@ -342,18 +342,18 @@ pub fn command_groups(root: &Command) -> Vec<(&'static str, Vec<&Command>)> {
 }
 
 /// Returns the subcommands that are documented.
-pub fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
+pub(crate) fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
     let is_documented = |command: &&Command| !command.is_hide_set() && command.get_name() != "help";
     command.get_subcommands().filter(is_documented)
 }
 
 /// Returns true if the reference of a command lists this argument. Global flags are listed only once.
-pub fn is_documented(arg: &Arg) -> bool {
+pub(crate) fn is_documented(arg: &Arg) -> bool {
     !arg.is_hide_set() && !arg.is_global_set() && arg.get_id() != "help"
 }
 
 /// Returns the synopsis of a command that has been built.
-pub fn usage(command: &Command) -> String {
+pub(crate) fn usage(command: &Command) -> String {
     let usage = command.clone().render_usage().to_string();
     usage
         .trim_start_matches("Usage:")
@@ -364,7 +364,7 @@ pub fn usage(command: &Command) -> String {
 }
 
 /// Calls `visit` for a command and all commands below it, with their names, such as `explore check`.
-pub fn for_each_command<'a>(command: &'a Command, path: &str, visit: &mut dyn FnMut(&str, &'a Command)) {
+pub(crate) fn for_each_command<'a>(command: &'a Command, path: &str, visit: &mut dyn FnMut(&str, &'a Command)) {
     visit(path, command);
     for subcommand in subcommands(command) {
         for_each_command(subcommand, &format!("{path} {}", subcommand.get_name()), visit);
@@ -372,13 +372,13 @@ pub fn for_each_command<'a>(command: &'a Command, path: &str, visit: &mut dyn Fn
 }
 
 /// Returns the examples of a command as lines of a shell script.
-pub fn examples(path: &str) -> Option<String> {
+pub(crate) fn examples(path: &str) -> Option<String> {
     let (_, examples) = EXAMPLES.iter().find(|(command, _)| *command == path)?;
     Some(format_examples(examples, ""))
 }
 
 /// Returns the arguments of a command's first example.
-pub fn first_example(path: &str) -> Option<&'static str> {
+pub(crate) fn first_example(path: &str) -> Option<&'static str> {
     let (_, examples) = EXAMPLES.iter().find(|(command, _)| *command == path)?;
     examples.first().map(|(_, line)| *line)
 }

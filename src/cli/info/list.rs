@@ -24,7 +24,7 @@ use tribunal_world_process::system::versions::Versions;
 
 /// Flags of `tribunal list`.
 #[derive(Clone, Debug, Args)]
-pub struct ListArgs {
+pub(crate) struct ListArgs {
     /// What to list
     #[arg(value_enum)]
     what: ListTopic,
@@ -138,7 +138,7 @@ fn fault_rows(world: Option<&str>) -> Vec<Row> {
 }
 
 /// Returns a note for a fault that not every run can have, with a space before it.
-pub fn availability_note(kind: FaultKind) -> &'static str {
+pub(crate) fn availability_note(kind: FaultKind) -> &'static str {
     match kind.declaration().worlds {
         _ if PRIVATE_FAULTS.contains(&kind) && kind.group() == "link" => " (simulation or private network)",
         _ if kind == FaultKind::WipedFolder => " (simulation or walk)",
@@ -169,7 +169,7 @@ fn defect_rows(world: Option<&str>) -> Vec<Row> {
 }
 
 /// Runs `tribunal list`.
-pub fn run(args: ListArgs) -> u8 {
+pub(crate) fn run(args: ListArgs) -> u8 {
     let world = args.world.map(|world| match world {
         WorldName::Simulation => "simulation",
         _ => "process",

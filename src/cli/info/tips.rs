@@ -21,7 +21,7 @@ const SYNONYMS: [(&str, &str); 6] = [
 ];
 
 /// Adds tips to the error that `words` caused.
-pub fn add_to_error(error: &mut clap::Error, root: &Command, words: &[OsString]) {
+pub(crate) fn add_to_error(error: &mut clap::Error, root: &Command, words: &[OsString]) {
     let words = words.iter().skip(1);
     let command = words.fold(root, |command, word| command.find_subcommand(word).unwrap_or(command));
     let tips: Vec<String> = match (error.kind(), error.get(ContextKind::InvalidArg)) {

@@ -17,7 +17,7 @@ use tribunal_world_process::system::shipped::Shipped;
 
 /// Flags of `tribunal init`.
 #[derive(Clone, Debug, Args)]
-pub struct InitArgs {
+pub(crate) struct InitArgs {
     /// Directory to create, which also names the system [default: with --from-compose, that of the file]
     #[arg(required_unless_present = "from_compose")]
     name: Option<PathBuf>,
@@ -190,7 +190,7 @@ fn attach_schema(system_file: &mut String) -> String {
 }
 
 /// Runs `tribunal init`.
-pub fn run(args: &InitArgs) -> CommandResult {
+pub(crate) fn run(args: &InitArgs) -> CommandResult {
     let paths = match (&args.from_compose, args.name.as_deref()) {
         (Some(file), directory) => {
             compose::write_system_files(file, directory, args.from, args.api, &args.compose).map_err(usage_error)?

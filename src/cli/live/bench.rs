@@ -14,7 +14,7 @@ use crate::cli::values::{nodes, positive_duration};
 
 /// Flags of `tribunal bench`.
 #[derive(Clone, Debug, Args)]
-pub struct BenchArgs {
+pub(crate) struct BenchArgs {
     /// System to measure, which must have etcd's API; see `tribunal list systems`
     #[arg(long, default_value = "builtin", value_name = "SYSTEM")]
     system: String,
@@ -47,7 +47,7 @@ pub struct BenchArgs {
 }
 
 /// Runs `tribunal bench`.
-pub fn run(args: BenchArgs) -> CommandResult {
+pub(crate) fn run(args: BenchArgs) -> CommandResult {
     let first = System::parse(&args.system, "real", &[]).map_err(usage_error)?;
     let second = args.vs.map(|name| match name.contains('/') && !name.contains(':') {
         true => first.other_version(&name),

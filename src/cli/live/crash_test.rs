@@ -16,7 +16,7 @@ const RARE: &str = "keys value_bytes read_share delete_share op_timeout liveness
 #[derive(Clone, Debug, Args)]
 #[command(mut_arg("system", |arg| arg.required(true)))]
 #[command(mut_args(|arg| if RARE.split(' ').any(|name| arg.get_id() == name) { arg.hide_short_help(true) } else { arg }))]
-pub struct CrashTestArgs {
+pub(crate) struct CrashTestArgs {
     #[command(flatten)]
     settings: CrashTestFlags,
     /// Number of concurrent tests [default: follows the load]
@@ -33,7 +33,7 @@ pub struct CrashTestArgs {
 }
 
 /// Runs `tribunal crash-test`.
-pub fn run(args: &CrashTestArgs) -> CommandResult {
+pub(crate) fn run(args: &CrashTestArgs) -> CommandResult {
     let settings = args.settings.with_jobs(args.jobs.map(usize::from));
     let test = settings.test(&Registry::default()).map_err(usage_error)?;
     ignored::warn(&settings.ignored_by(&test));

@@ -16,7 +16,7 @@ use crate::cli::run::announce_and_run;
 
 /// Flags of `tribunal demo`.
 #[derive(Clone, Debug, Args)]
-pub struct DemoArgs {
+pub(crate) struct DemoArgs {
     /// Bug to plant; see `tribunal list defects`
     #[arg(long, default_value = DEFAULT_DEFECT, value_name = "NAME")]
     defect: String,
@@ -29,7 +29,7 @@ pub struct DemoArgs {
 }
 
 /// Runs `tribunal demo`. Returns 0 if the bug was caught, and 1 if it was not.
-pub fn run(args: DemoArgs) -> CommandResult {
+pub(crate) fn run(args: DemoArgs) -> CommandResult {
     let [usual, slow] = demo::runs(&args.defect, &args.runs_dir);
     let test = |config: &RunConfig| config.test(&Registry::default()).map_err(usage_error);
     let runs_dir = match args.runs_dir.to_string_lossy().as_ref() {

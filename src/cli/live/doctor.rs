@@ -23,7 +23,7 @@ use crate::cli::run::TerminalTestRunner;
 
 /// Flags of `tribunal doctor`.
 #[derive(Clone, Debug, Args)]
-pub struct DoctorArgs {
+pub(crate) struct DoctorArgs {
     /// System file to diagnose, such as toy/store.toml [default: try every fault on this machine]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
@@ -36,7 +36,7 @@ pub struct DoctorArgs {
 }
 
 /// Runs `tribunal doctor`.
-pub fn run(args: &DoctorArgs) -> CommandResult {
+pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
     for &engine in EngineKind::ALL {
         let name = engine.program();
         match remove_leftovers(engine, &helper::path()) {

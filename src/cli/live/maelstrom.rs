@@ -14,7 +14,7 @@ use crate::cli::run::announce_and_run;
 
 /// Flags of `tribunal maelstrom`.
 #[derive(Clone, Debug, Args)]
-pub struct MaelstromArgs {
+pub(crate) struct MaelstromArgs {
     #[command(subcommand)]
     verb: MaelstromCommand,
 }
@@ -50,7 +50,7 @@ struct TestArgs {
 }
 
 /// Runs `tribunal maelstrom`.
-pub fn run(args: &MaelstromArgs) -> CommandResult {
+pub(crate) fn run(args: &MaelstromArgs) -> CommandResult {
     let args = match &args.verb {
         MaelstromCommand::Test(args) => args,
         MaelstromCommand::Node { workload, wrong } => {

@@ -19,7 +19,7 @@ use crate::cli::values::{Seeds, positive_duration, sizes};
 
 /// Flags of `tribunal quorum`.
 #[derive(Clone, Debug, Args)]
-pub struct QuorumArgs {
+pub(crate) struct QuorumArgs {
     /// Cluster sizes, such as 3 or the inclusive range 1..5 [default: that of the system file, or 1..7]
     #[arg(short, long, value_parser = sizes, value_name = "A..B")]
     nodes: Option<Seeds>,
@@ -52,7 +52,7 @@ impl Progress for Notices {
 }
 
 /// Runs `tribunal quorum`.
-pub fn run(args: &QuorumArgs) -> CommandResult {
+pub(crate) fn run(args: &QuorumArgs) -> CommandResult {
     for name in &args.defect {
         name.parse::<Defect>().map_err(usage_error)?;
     }

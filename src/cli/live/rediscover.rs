@@ -18,7 +18,7 @@ use crate::cli::values::positive_duration;
 
 /// Flags of `tribunal rediscover`.
 #[derive(Clone, Debug, Args)]
-pub struct RediscoverArgs {
+pub(crate) struct RediscoverArgs {
     /// Bugs to reproduce: names such as `nats-6888`, issue numbers, or stores [default: all that are found reliably]
     #[arg(value_name = "BUG")]
     bugs: Vec<String>,
@@ -100,7 +100,7 @@ impl RediscoverArgs {
 }
 
 /// Runs `tribunal rediscover`. Exits 0 if each bug was found in the affected release only.
-pub fn run(args: &RediscoverArgs) -> CommandResult {
+pub(crate) fn run(args: &RediscoverArgs) -> CommandResult {
     let all = match &args.file {
         Some(path) => Case::load(path).map_err(usage_error)?,
         None => Case::built_in(),

@@ -115,9 +115,9 @@ fn load_campaign(text: String) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that each dependency in a Cargo manifest has the path of that crate in a clone.
+/// Checks that each of Tribunal's crates in a Cargo manifest has the path of that crate in a clone.
 fn check_dependencies(dependencies: &Table) -> anyhow::Result<()> {
-    for (name, dependency) in dependencies {
+    for (name, dependency) in dependencies.iter().filter(|(name, _)| name.starts_with("tribunal")) {
         let path = dependency.get("path").and_then(Value::as_str);
         let path = path.and_then(|path| path.strip_prefix("../tribunal/"));
         let path = path.with_context(|| format!("{name} needs a path in ../tribunal"))?;

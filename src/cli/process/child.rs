@@ -33,7 +33,7 @@ const NO_DISK: u8 = 125;
 
 /// Arguments of `tribunal __child`.
 #[derive(Clone, Debug, Args)]
-pub struct ChildArgs {
+pub(crate) struct ChildArgs {
     /// Process that starts this one
     #[arg(long, value_name = "PID")]
     parent: i32,
@@ -55,7 +55,7 @@ pub struct ChildArgs {
 }
 
 /// Runs the program. Returns if it did not start, or, with a disk of its own, when it has ended.
-pub fn run(args: ChildArgs) -> u8 {
+pub(crate) fn run(args: ChildArgs) -> u8 {
     let (code, message) = match die_with_parent(&args) {
         Err(failed) => failed,
         Ok(()) if args.tree => return tribunal_agent::keep(args.parent.cast_unsigned(), &args.program),

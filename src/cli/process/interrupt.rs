@@ -5,18 +5,18 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-pub use tribunal_runner::block_on;
+pub(crate) use tribunal_runner::block_on;
 
 /// Stays set, so that a command with several tests also stops if one of them has ended with another outcome.
 static FLAG: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 
 /// Returns true if there was an interruption since the first call of [`install_flag`].
-pub fn was_requested() -> bool {
+pub(crate) fn was_requested() -> bool {
     FLAG.get().is_some_and(|flag| flag.load(Ordering::SeqCst))
 }
 
 /// Completes on Ctrl-C or a request to terminate.
-pub async fn wait_for_interrupt() {
+pub(crate) async fn wait_for_interrupt() {
     let next = listen_for_interrupt();
     if !was_requested() {
         next.await;
@@ -37,7 +37,7 @@ fn listen_for_interrupt() -> impl Future<Output = ()> + Send + 'static {
 }
 
 /// Returns a flag that is set by Ctrl-C or a request to terminate. The command has to check it regularly.
-pub fn install_flag() -> anyhow::Result<Arc<AtomicBool>> {
+pub(crate) fn install_flag() -> anyhow::Result<Arc<AtomicBool>> {
     if let Some(flag) = FLAG.get() {
         return Ok(Arc::clone(flag));
     }

@@ -17,7 +17,7 @@ const LAST_WORDS: Duration = Duration::from_millis(100);
 
 /// The limits for checking a history, reading included.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub(crate) struct Limits {
     memory_bytes: u64,
     time: Duration,
     begun: Instant,
@@ -25,7 +25,7 @@ pub struct Limits {
 
 impl Limits {
     /// Creates limits whose time starts at once.
-    pub fn new(memory_bytes: u64, time: Duration) -> Self {
+    pub(crate) fn new(memory_bytes: u64, time: Duration) -> Self {
         Self {
             memory_bytes,
             time,
@@ -34,23 +34,23 @@ impl Limits {
     }
 
     /// Returns the memory that is left.
-    pub fn memory_left(&self) -> u64 {
+    pub(crate) fn memory_left(&self) -> u64 {
         self.memory_bytes.saturating_sub(resident_bytes())
     }
 
     /// Returns the time that was taken.
-    pub fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.begun.elapsed()
     }
 
     /// Returns the time that is left for a search, with a reserve to report its result.
-    pub fn time_left(&self) -> Duration {
+    pub(crate) fn time_left(&self) -> Duration {
         (self.time - self.time / 20).saturating_sub(self.elapsed())
     }
 
     /// Exits with the code that `end` returns for a limit, as soon as one is reached. The memory is watched as long as
     /// the returned value is held, the time until the history is checked.
-    pub fn start_watchdog(self, end: impl FnOnce(ExceededLimit) -> u8 + Send + 'static) -> LimitWatchdog {
+    pub(crate) fn start_watchdog(self, end: impl FnOnce(ExceededLimit) -> u8 + Send + 'static) -> LimitWatchdog {
         let (judged, is_judged) = mpsc::channel();
         let address_space = address_space_limit();
         if lacks_address_space(address_space, virtual_and_resident_bytes()) {
@@ -93,7 +93,7 @@ fn lacks_address_space(limit: Option<u64>, [size, resident]: [u64; 2]) -> bool {
 
 /// The limit that was reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ExceededLimit {
+pub(crate) enum ExceededLimit {
     /// The memory.
     Memory,
     /// The system's limit of the address space.
@@ -103,13 +103,13 @@ pub enum ExceededLimit {
 }
 
 /// Keeps the limits watched as long as it is held.
-pub struct LimitWatchdog {
+pub(crate) struct LimitWatchdog {
     judged: Sender<()>,
 }
 
 impl LimitWatchdog {
     /// Lifts the time limit when the verdict is known, however long it takes to report it.
-    pub fn lift_time_limit(&self) {
+    pub(crate) fn lift_time_limit(&self) {
         // The watching thread ends only after this value.
         let _ = self.judged.send(());
     }
@@ -127,7 +127,7 @@ fn virtual_and_resident_bytes() -> [u64; 2] {
 }
 
 /// Returns the size in bytes that a file of `/proc` gives in the line with this name.
-pub fn parse_proc_field_bytes(text: &str, name: &str) -> Option<u64> {
+pub(crate) fn parse_proc_field_bytes(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     Some(line.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
 }

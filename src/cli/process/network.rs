@@ -8,12 +8,12 @@ use tribunal_world_process::{compose, helper};
 
 /// Arguments of `tribunal __network`.
 #[derive(Clone, Debug, Args)]
-pub struct NetworkArgs {
+pub(crate) struct NetworkArgs {
     /// Join the host of this ticket, and exit 0 or with the number of the error
     ticket: Option<PathBuf>,
 }
 
-pub fn run(args: &NetworkArgs) -> u8 {
+pub(crate) fn run(args: &NetworkArgs) -> u8 {
     let Some(ticket) = &args.ticket else {
         tribunal_switch::serve();
         return 0;
@@ -26,14 +26,14 @@ pub fn run(args: &NetworkArgs) -> u8 {
 
 /// Arguments of `tribunal __janitor`.
 #[derive(Clone, Debug, Args)]
-pub struct JanitorArgs {
+pub(crate) struct JanitorArgs {
     /// Container engine
     engine: String,
     /// Label of the containers, networks and volumes
     owner: String,
 }
 
-pub fn run_janitor(args: &JanitorArgs) -> u8 {
+pub(crate) fn run_janitor(args: &JanitorArgs) -> u8 {
     let Err(error) = compose::serve_janitor(&args.engine, &args.owner, &helper::path()) else {
         return 0;
     };

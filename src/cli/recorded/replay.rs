@@ -24,7 +24,7 @@ use tribunal_runner::{RunError, Test, record};
 
 /// Flags of `tribunal replay`.
 #[derive(Clone, Debug, Args)]
-pub struct ReplayArgs {
+pub(crate) struct ReplayArgs {
     /// Directory of a simulated run
     dir: PathBuf,
     /// Write the complete trace to this file, to compare runs byte for byte
@@ -43,7 +43,7 @@ pub struct ReplayArgs {
 }
 
 /// Runs `tribunal replay`.
-pub fn run(args: ReplayArgs) -> CommandResult {
+pub(crate) fn run(args: ReplayArgs) -> CommandResult {
     let test = record::load_test(&args.dir).with_context(|| format!("cannot replay {}", args.dir.display()));
     Ok(replay(&args, &test.map_err(usage_error)?)?)
 }
@@ -172,6 +172,7 @@ fn format_event(event: &Event) -> String {
         }
         Event::Leader(leader) => format!("{} leads term {}", leader.node, leader.term),
         Event::Phase(phase) => format!("phase {:?}", phase.phase).to_lowercase(),
+        _ => format!("{event:?}"),
     };
     format!("{:>12.6}  {}", event.time_ns() as f64 / 1e9, what.trim_end())
 }

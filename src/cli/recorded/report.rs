@@ -12,7 +12,7 @@ use crate::cli::exit::{CommandResult, usage_error};
 
 /// Flags of `tribunal report`.
 #[derive(Clone, Debug, Args)]
-pub struct ReportArgs {
+pub(crate) struct ReportArgs {
     /// Run directory whose report to regenerate, or to open with --open [default: show the newest run]
     dir: Option<PathBuf>,
     /// Open the report in your browser
@@ -27,7 +27,7 @@ pub struct ReportArgs {
 }
 
 /// Runs `tribunal report`. The exit code does not depend on the verdict of the run.
-pub fn run(args: ReportArgs) -> CommandResult {
+pub(crate) fn run(args: ReportArgs) -> CommandResult {
     let page = match &args.dir {
         Some(dir) => find_or_regenerate_page(dir, args.open).map_err(usage_error)?,
         None => {

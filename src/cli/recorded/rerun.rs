@@ -27,7 +27,7 @@ use crate::cli::exit::{CommandResult, usage_error};
 
 /// The flags of `tribunal rerun` and `tribunal shrink` that choose a run.
 #[derive(Clone, Debug, Args)]
-pub struct RunSelectionArgs {
+pub(crate) struct RunSelectionArgs {
     /// Directory of a run, a search or a campaign [default: the newest]
     dir: Option<PathBuf>,
     /// Allow starting the programs that the run names, such as those of a system file
@@ -46,7 +46,7 @@ pub struct RunSelectionArgs {
 
 impl RunSelectionArgs {
     /// Returns the directory that holds the runs.
-    pub fn runs_dir(&self) -> &Path {
+    pub(crate) fn runs_dir(&self) -> &Path {
         self.runs_dir.as_deref().unwrap_or(Path::new("runs"))
     }
 
@@ -61,7 +61,7 @@ impl RunSelectionArgs {
     }
 
     /// Returns the first of [`RunSelectionArgs::selected_run_dirs`], and names the others.
-    pub fn first_selected_run_dir(&self) -> anyhow::Result<PathBuf> {
+    pub(crate) fn first_selected_run_dir(&self) -> anyhow::Result<PathBuf> {
         let mut dirs = self.selected_run_dirs()?;
         let first = dirs.remove(0);
         if !dirs.is_empty() {
@@ -74,7 +74,7 @@ impl RunSelectionArgs {
     }
 
     /// Returns the settings that repeat the run in `dir`.
-    pub fn settings(&self, dir: &Path) -> anyhow::Result<RunConfig> {
+    pub(crate) fn settings(&self, dir: &Path) -> anyhow::Result<RunConfig> {
         let mut command = RerunCommand::load(dir, dir, None)?;
         ensure!(
             matches!(command.kind, RunKind::Processes | RunKind::Simulation),
@@ -92,7 +92,7 @@ impl RunSelectionArgs {
 
 /// Flags of `tribunal rerun`.
 #[derive(Clone, Debug, Args)]
-pub struct RerunArgs {
+pub(crate) struct RerunArgs {
     #[command(flatten)]
     run: RunSelectionArgs,
     /// Repeat the run this many times; only runs on real processes vary
@@ -277,7 +277,7 @@ impl RerunCommand {
 }
 
 /// Runs `tribunal rerun`.
-pub fn run(args: &RerunArgs) -> CommandResult {
+pub(crate) fn run(args: &RerunArgs) -> CommandResult {
     if let Some(campaign) = &args.save {
         return save_regressions(args, campaign).map_err(usage_error);
     }
@@ -395,7 +395,7 @@ fn first_cluster_crash_state(dir: &Path) -> Option<PathBuf> {
 }
 
 /// Returns the command that repeats the run in `dir`, for the closing lines.
-pub fn repeat_command(dir: &Path, report: &Report) -> String {
+pub(crate) fn repeat_command(dir: &Path, report: &Report) -> String {
     let command = format!("{} rerun {}", program(), shell_word(&dir.display().to_string()));
     match (RerunCommand::load(dir, dir, Some(report)), report.commands.first()) {
         (Ok(recipe), _) if !recipe.untrusted.is_empty() || first_cluster_crash_state(dir).is_some() => {

@@ -25,7 +25,7 @@ const LINES_MAX: usize = 20;
 
 /// Measures when the failure of this test became inevitable,
 /// within `budget`, and prints the curve. `line` formats an event.
-pub fn run(
+pub(crate) fn run(
     test: &Test,
     budget: Duration,
     interrupted: &Arc<AtomicBool>,

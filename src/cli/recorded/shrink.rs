@@ -24,7 +24,7 @@ use tribunal_runner::{Quiet, Test, record, run_dir, simulated};
 
 /// Flags of `tribunal shrink`.
 #[derive(Clone, Debug, Args)]
-pub struct ShrinkArgs {
+pub(crate) struct ShrinkArgs {
     #[command(flatten)]
     run: rerun::RunSelectionArgs,
     /// Time limit [default: 60s for a simulated run, 15m for real processes]
@@ -64,7 +64,7 @@ const FOLDER: &str = "shrink";
 const NEEDS_NO_FAULTS: &str = "the failure occurs without any injected fault";
 
 /// Runs `tribunal shrink`. Returns 0 even if no run is smaller.
-pub fn run(args: ShrinkArgs) -> CommandResult {
+pub(crate) fn run(args: ShrinkArgs) -> CommandResult {
     let dir = args.run.first_selected_run_dir().map_err(usage_error)?;
     let rejected = |error: anyhow::Error| usage_error(error.context(format!("cannot shrink {}", dir.display())));
     if !processes::is_process_run(&dir) {

@@ -17,7 +17,7 @@ use super::exit::{CommandResult, usage_error};
 
 /// Flags of `tribunal __reference`.
 #[derive(Clone, Debug, Args)]
-pub struct ReferenceArgs {
+pub(crate) struct ReferenceArgs {
     /// Directory of the reference
     #[arg(default_value = "docs/reference")]
     dir: PathBuf,
@@ -29,7 +29,7 @@ pub struct ReferenceArgs {
 const MARKER: &str = "<!-- The rest of this page is generated from the code by `cargo run -- __reference`. -->\n";
 
 /// Runs `tribunal __reference`.
-pub fn run(args: &ReferenceArgs) -> CommandResult {
+pub(crate) fn run(args: &ReferenceArgs) -> CommandResult {
     let system = schema::system();
     let campaign = schema::campaign();
     let files = [

@@ -31,7 +31,7 @@ const REPLACED: [&str; 4] = ["crash_test", "filesystem", "torn_sectors", "crash_
 /// Flags of `tribunal run`.
 #[derive(Clone, Debug, Args)]
 #[command(mut_args(|arg| if REPLACED.contains(&arg.get_id().as_str()) { arg.hide(true) } else { arg }))]
-pub struct RunCommand {
+pub(crate) struct RunCommand {
     #[command(flatten)]
     settings: RunConfig,
     /// Use the settings and seed of this run directory; other flags, such as --system, replace its settings
@@ -65,7 +65,7 @@ pub struct RunCommand {
 }
 
 /// Runs `tribunal run`.
-pub fn run(args: RunCommand) -> CommandResult {
+pub(crate) fn run(args: RunCommand) -> CommandResult {
     let settings = match &args.from {
         Some(from) => args.settings.repeating(from).map_err(usage_error)?,
         None => args.settings.clone(),
@@ -139,7 +139,11 @@ pub fn run(args: RunCommand) -> CommandResult {
 }
 
 /// Like [`run_with_progress`], but first introduces the test. Its seed lets you repeat even a run that hangs.
-pub fn announce_and_run(test: Test, policy: &ExitPolicy, trace: Option<&Path>) -> anyhow::Result<(Report, PathBuf)> {
+pub(crate) fn announce_and_run(
+    test: Test,
+    policy: &ExitPolicy,
+    trace: Option<&Path>,
+) -> anyhow::Result<(Report, PathBuf)> {
     status!("seed {}", test.seed());
     for line in test.introduction() {
         status!("{}", printed(&line));
@@ -148,7 +152,7 @@ pub fn announce_and_run(test: Test, policy: &ExitPolicy, trace: Option<&Path>) -
 }
 
 /// Runs one test until its end or Ctrl-C, and shows its progress. Returns the report and its directory.
-pub fn run_with_progress(
+pub(crate) fn run_with_progress(
     test: impl Into<Test>,
     policy: &ExitPolicy,
     trace: Option<&Path>,

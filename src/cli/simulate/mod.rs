@@ -14,7 +14,7 @@ use tribunal_runner::settings::{CoverageFlags, SimulationFlags};
 use tribunal_runner::sweep::Sweep;
 use tribunal_runner::{Registry, run_dir};
 use tribunal_store::defect::Defect;
-pub use worker::{WorkerArgs, run as run_worker};
+pub(crate) use worker::{WorkerArgs, run as run_worker};
 
 use super::console::progress::BatchProgressDisplay;
 use super::console::{output, results, terminal};
@@ -26,7 +26,7 @@ use super::{ignored, warn_if_debug_build};
 
 /// Flags of `tribunal simulate`.
 #[derive(Clone, Debug, Args)]
-pub struct SimulateArgs {
+pub(crate) struct SimulateArgs {
     /// Inclusive range of seeds, such as 1..1000
     #[arg(long, value_parser = parse_seeds, value_name = "A..B", conflicts_with = "seed")]
     seeds: Option<Seeds>,
@@ -87,7 +87,7 @@ pub(super) fn validate_flags(flags: &SimulationFlags) -> anyhow::Result<Vec<Igno
 }
 
 /// Runs `tribunal simulate`.
-pub fn run(args: SimulateArgs) -> CommandResult {
+pub(crate) fn run(args: SimulateArgs) -> CommandResult {
     run_sweep(&args).map_err(usage_error_unless_unwritable)
 }
 

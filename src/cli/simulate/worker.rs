@@ -18,7 +18,7 @@ const SLOW_LINKS_PERIOD: u64 = 8;
 
 /// Flags of `tribunal __seeds`.
 #[derive(Clone, Debug, Args)]
-pub struct WorkerArgs {
+pub(crate) struct WorkerArgs {
     /// Directory for the run directory of each seed; without it, none is written
     #[arg(long, value_name = "DIR")]
     write: Option<PathBuf>,
@@ -35,7 +35,7 @@ pub struct WorkerArgs {
 }
 
 /// Runs `tribunal __seeds`.
-pub fn run(args: WorkerArgs) -> CommandResult {
+pub(crate) fn run(args: WorkerArgs) -> CommandResult {
     match run_requested_seeds(&args) {
         Ok(()) => Ok(0),
         Err(error) if error.is::<std::io::Error>() => Err(error.into()),

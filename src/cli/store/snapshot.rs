@@ -14,7 +14,7 @@ use tribunal_runner::program::program;
 
 /// The subcommands of `tribunal snapshot`.
 #[derive(Clone, Debug, Subcommand)]
-pub enum SnapshotCommand {
+pub(crate) enum SnapshotCommand {
     /// Create the data directory of a new cluster member from a snapshot
     ///
     /// Restore every member from the same file, then start them all with `tribunal node`. The file must come from
@@ -24,7 +24,7 @@ pub enum SnapshotCommand {
 
 /// Flags of `tribunal snapshot restore`.
 #[derive(Clone, Debug, Args)]
-pub struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// File written by `etcdctl snapshot save`
     #[arg(value_name = "FILE")]
     snapshot: PathBuf,
@@ -60,7 +60,7 @@ pub struct RestoreArgs {
 }
 
 /// Runs `tribunal snapshot`.
-pub fn run(verb: SnapshotCommand) -> CommandResult {
+pub(crate) fn run(verb: SnapshotCommand) -> CommandResult {
     let SnapshotCommand::Restore(args) = verb;
     if args.mark_compacted != (args.bump_revision > 0) {
         return Err(usage_error(anyhow!(

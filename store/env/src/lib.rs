@@ -6,6 +6,7 @@
 //! signatures.
 //!
 //! No `Drop` of code that runs on an [`Env`] may write or send: a crash runs no destructors.
+#![doc(hidden)]
 
 pub mod clock;
 pub mod disk;

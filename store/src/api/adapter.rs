@@ -15,7 +15,7 @@ pub(super) struct GrpcAdapter<C, S> {
 }
 
 impl<C: Consensus, S> GrpcAdapter<C, S> {
-    pub fn new(gate: &RequestGate<C>, service: fn(C) -> S) -> Self {
+    pub(crate) fn new(gate: &RequestGate<C>, service: fn(C) -> S) -> Self {
         Self {
             gate: gate.clone(),
             service: service(gate.consensus.clone()),
@@ -23,12 +23,12 @@ impl<C: Consensus, S> GrpcAdapter<C, S> {
     }
 
     /// Returns the conversion for the errors of a request of type `T`, which logs denials.
-    pub fn error_to_status_fn<T>(&self, context: Context) -> impl FnOnce(ApiError) -> Status {
+    pub(crate) fn error_to_status_fn<T>(&self, context: Context) -> impl FnOnce(ApiError) -> Status {
         move |error| self.gate.error_status::<T>(context.caller, error)
     }
 
     /// Passes a request through the gate, and answers it with a method of the service.
-    pub async fn handle_unary<'a, T, R, F>(
+    pub(crate) async fn handle_unary<'a, T, R, F>(
         &'a self,
         request: Request<T>,
         method: fn(&'a S, Context, T) -> F,

@@ -1,6 +1,5 @@
 //! Holds back the requests that the [member's state](crate::service::MemberState) does not allow.
 
-use std::convert::Infallible;
 use std::task::{Context, Poll};
 
 use futures_util::future::{BoxFuture, Either};
@@ -29,14 +28,14 @@ impl<C, S: NamedService> NamedService for AdmittingService<C, S> {
 
 impl<C: Consensus, S> Service<Request<Body>> for AdmittingService<C, S>
 where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
+    S: Service<Request<Body>, Response = Response<Body>, Error = !> + Clone + Send + 'static,
     S::Future: Send,
 {
     type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = Either<S::Future, BoxFuture<'static, Result<Response<Body>, Infallible>>>;
+    type Error = !;
+    type Future = Either<S::Future, BoxFuture<'static, Result<Response<Body>, !>>>;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), !>> {
         self.service.poll_ready(context)
     }
 

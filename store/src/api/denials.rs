@@ -22,7 +22,7 @@ struct RateWindow {
 
 impl DenialLog {
     /// Logs a denial, unless too many were logged recently.
-    pub fn record(&self, now: Duration, message: &str, user: &str, error: &str) {
+    pub(crate) fn record(&self, now: Duration, message: &str, user: &str, error: &str) {
         if let Some(suppressed) = self.check_rate_limit(now) {
             let user: String = user.chars().take(NAME_CHARS_MAX).collect();
             tracing::warn!(

@@ -105,7 +105,6 @@ fn decompress(compressed: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
     use std::io::Write as _;
 
     use flate2::Compression;
@@ -130,7 +129,7 @@ mod tests {
 
     /// Returns what a service reads if a request with gzip arrives in frames of this size.
     fn plain(body: &[u8], frame_bytes: usize) -> Result<Vec<u8>, Code> {
-        let frame = |chunk| Ok::<_, Infallible>(Frame::data(Bytes::copy_from_slice(chunk)));
+        let frame = |chunk| Ok::<_, !>(Frame::data(Bytes::copy_from_slice(chunk)));
         let frames: Vec<_> = body.chunks(frame_bytes).map(frame).collect();
         let body = Body::new(StreamBody::new(stream::iter(frames)));
         let request = Request::builder().header(ENCODING, "gzip").body(body).expect("valid");

@@ -24,7 +24,7 @@ const REQUIRE_LEADER_KEY: &str = "hasleader";
 
 /// The common name of the client's certificate, if any. Connections add it to their requests as an extension.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CertificateName(pub Option<Arc<str>>);
+pub(crate) struct CertificateName(pub Option<Arc<str>>);
 
 /// Builds a [`Context`] from metadata.
 #[derive(Clone)]
@@ -37,7 +37,7 @@ pub(super) struct RequestGate<C> {
 }
 
 impl<C: Consensus> RequestGate<C> {
-    pub fn new(
+    pub(crate) fn new(
         consensus: C,
         now: impl Fn() -> Duration + Send + Sync + 'static,
         users: Authenticator,
@@ -53,7 +53,7 @@ impl<C: Consensus> RequestGate<C> {
     }
 
     /// Waits until the member's state allows a request with this metadata.
-    pub async fn wait_for_admission(&self, rpc: Rpc, metadata: &MetadataMap) -> Result<(), ApiError> {
+    pub(crate) async fn wait_for_admission(&self, rpc: Rpc, metadata: &MetadataMap) -> Result<(), ApiError> {
         let mut context = self.parse_context(metadata)?;
 
         // Give up just before the client does, so that it learns the reason.
@@ -89,7 +89,7 @@ impl<C: Consensus> RequestGate<C> {
     }
 
     /// Returns the request and its context.
-    pub async fn admit_request<T>(&self, request: Request<T>) -> Result<(Context, T), Status> {
+    pub(crate) async fn admit_request<T>(&self, request: Request<T>) -> Result<(Context, T), Status> {
         let mut context = self.context_from_metadata(request.metadata()).map_err(to_grpc_status)?;
         if self.is_auth_enabled() {
             let claims = self
@@ -105,7 +105,7 @@ impl<C: Consensus> RequestGate<C> {
 
     /// Like [`RequestGate::admit_request`], for a stream of requests. Everybody may open one. It can outlast a token or a
     /// password, so its credentials are checked for each request, with [`RequestGate::authenticate_stream_request`].
-    pub fn admit_stream<T>(&self, request: Request<T>) -> Result<(RequestCredentials, T), Status> {
+    pub(crate) fn admit_stream<T>(&self, request: Request<T>) -> Result<(RequestCredentials, T), Status> {
         self.context_from_metadata(request.metadata()).map_err(to_grpc_status)?;
         let claims = self
             .users
@@ -114,7 +114,7 @@ impl<C: Consensus> RequestGate<C> {
     }
 
     /// Returns the user of a stream's next request.
-    pub async fn authenticate_stream_request(&self, claims: &RequestCredentials) -> Result<Caller, ApiError> {
+    pub(crate) async fn authenticate_stream_request(&self, claims: &RequestCredentials) -> Result<Caller, ApiError> {
         if !self.is_auth_enabled() {
             return Ok(Caller::Nobody);
         }
@@ -122,7 +122,7 @@ impl<C: Consensus> RequestGate<C> {
     }
 
     /// Returns true if the name in a client's certificate identifies a user at present.
-    pub fn uses_certificate_names(&self) -> bool {
+    pub(crate) fn uses_certificate_names(&self) -> bool {
         self.users.settings.by_certificate && self.is_auth_enabled()
     }
 
@@ -131,7 +131,7 @@ impl<C: Consensus> RequestGate<C> {
     }
 
     /// Like [`RequestGate::admit_request`], without checking the caller.
-    pub fn admit_unauthenticated<T>(&self, request: Request<T>) -> Result<(Context, T), Status> {
+    pub(crate) fn admit_unauthenticated<T>(&self, request: Request<T>) -> Result<(Context, T), Status> {
         let context = self.context_from_metadata(request.metadata()).map_err(to_grpc_status)?;
         Ok((context, request.into_inner()))
     }
@@ -155,25 +155,25 @@ impl<C: Consensus> RequestGate<C> {
     }
 
     /// Converts the error of a request of type `T`, and logs it if the caller lacks a permission.
-    pub fn error_status<T>(&self, caller: Caller, error: ApiError) -> Status {
+    pub(crate) fn error_status<T>(&self, caller: Caller, error: ApiError) -> Status {
         if error == ApiError::permission_denied() || error == ApiError::user_empty() {
             self.log_denied_request::<T>(caller, &error);
         }
         to_grpc_status(error)
     }
 
-    pub fn log_denied_request<T>(&self, caller: Caller, error: &ApiError) {
+    pub(crate) fn log_denied_request<T>(&self, caller: Caller, error: &ApiError) {
         let request = std::any::type_name::<T>().rsplit("::").next().unwrap_or_default();
         let user = self.consensus.with_state(|kv| kv.auth().display_name(caller));
         self.log_denial(&format!("denied a request: {request}"), &user, &error.text);
     }
 
-    pub fn log_denial(&self, message: &str, user: &str, error: &str) {
+    pub(crate) fn log_denial(&self, message: &str, user: &str, error: &str) {
         self.denials.record((self.now)(), message, user, error);
     }
 
     /// Returns true if the client requires a leader for as long as a stream lasts.
-    pub fn requires_leader(metadata: &MetadataMap) -> bool {
+    pub(crate) fn requires_leader(metadata: &MetadataMap) -> bool {
         metadata.get(REQUIRE_LEADER_KEY).is_some_and(|value| value == "true")
     }
 

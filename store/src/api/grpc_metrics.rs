@@ -1,7 +1,6 @@
 //! Metrics of gRPC requests, with the names and labels of go-grpc-prometheus, which etcd uses.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -177,7 +176,7 @@ pub(super) struct MeteredService<S> {
 }
 
 impl<S> MeteredService<S> {
-    pub fn new<C: Consensus>(gate: &RequestGate<C>, service: S) -> Self {
+    pub(crate) fn new<C: Consensus>(gate: &RequestGate<C>, service: S) -> Self {
         Self {
             service,
             metrics: gate.consensus.metrics().map(|metrics| Arc::clone(metrics.grpc())),
@@ -192,14 +191,14 @@ impl<S: NamedService> NamedService for MeteredService<S> {
 
 impl<S> Service<Request<Body>> for MeteredService<S>
 where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
+    S: Service<Request<Body>, Response = Response<Body>, Error = !>,
     S::Future: Send + 'static,
 {
     type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+    type Error = !;
+    type Future = BoxFuture<'static, Result<Response<Body>, !>>;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), !>> {
         self.service.poll_ready(context)
     }
 

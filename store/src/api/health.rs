@@ -24,7 +24,7 @@ pub(super) struct HealthService {
 }
 
 impl HealthService {
-    pub fn new<C: Consensus>(gate: &RequestGate<C>) -> Self {
+    pub(crate) fn new<C: Consensus>(gate: &RequestGate<C>) -> Self {
         let gate = gate.clone();
         let statuses = move || {
             let changes = stream::unfold((gate.consensus.clone(), None), |(consensus, last)| async move {
@@ -42,7 +42,7 @@ impl HealthService {
     }
 
     /// Returns the service of a member that has no data yet. Its watches end at once, and clients open them again.
-    pub fn before_start() -> Self {
+    pub(crate) fn before_start() -> Self {
         Self {
             statuses: Arc::new(|| Box::pin(stream::iter([Ok(ServingStatus::NotServing)]))),
         }

@@ -31,7 +31,12 @@ pub(crate) struct JwtKey {
 }
 
 impl JwtKey {
-    pub fn new(algorithm: Algorithm, signing: Option<EncodingKey>, verifying: DecodingKey, ttl: Duration) -> Self {
+    pub(crate) fn new(
+        algorithm: Algorithm,
+        signing: Option<EncodingKey>,
+        verifying: DecodingKey,
+        ttl: Duration,
+    ) -> Self {
         // A stream's token is verified once, but its times are checked for each request: see `JwtClaims::is_valid_at`.
         // As in etcd, the audience is ignored.
         let mut validation = Validation::new(algorithm);
@@ -60,20 +65,20 @@ pub(crate) struct JwtClaims {
 
 impl JwtClaims {
     /// Returns the claims of a token, or `None` unless the key has signed it with its own algorithm.
-    pub fn verify(key: &JwtKey, token: &str) -> Option<Self> {
+    pub(crate) fn verify(key: &JwtKey, token: &str) -> Option<Self> {
         let token = jsonwebtoken::decode(token, &key.verifying, &key.validation).ok()?;
         Some(token.claims)
     }
 
     /// Returns true if the token is valid at this time since 1970.
-    pub fn is_valid_at(&self, now: Duration) -> bool {
+    pub(crate) fn is_valid_at(&self, now: Duration) -> bool {
         let now = now.as_secs_f64();
         self.exp.is_none_or(|exp| now < exp) && self.nbf.is_none_or(|nbf| nbf <= now)
     }
 
     /// Returns true unless the token was issued before a change that invalidates it, or claims a revision that this state
     /// has not reached. Such a token would outlast the changes up to that revision.
-    pub fn is_current(&self, auth_revision: u64, password_hash: &[u8]) -> bool {
+    pub(crate) fn is_current(&self, auth_revision: u64, password_hash: &[u8]) -> bool {
         match &self.credential {
             _ if self.is_newer_than(auth_revision) => false,
             // Revisions repeat after a cluster returns to a backup, but a salted hash does not.
@@ -83,7 +88,7 @@ impl JwtClaims {
     }
 
     /// Returns true if the token's issuer had applied changes that a state with this revision lacks.
-    pub fn is_newer_than(&self, auth_revision: u64) -> bool {
+    pub(crate) fn is_newer_than(&self, auth_revision: u64) -> bool {
         self.revision > auth_revision as f64
     }
 }

@@ -1,6 +1,5 @@
 //! `etcdserverpb.KV`.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -31,10 +30,10 @@ pub(super) struct KvRouter<C> {
 }
 
 type KvMethod<C, T, R> = for<'a> fn(&'a GrpcAdapter<C, KvService<C>>, Request<T>) -> BoxFuture<'a, GrpcResult<R>>;
-type ResponseFuture = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+type ResponseFuture = BoxFuture<'static, Result<http::Response<Body>, !>>;
 
 impl<C: Consensus> KvRouter<C> {
-    pub fn new(gate: &RequestGate<C>, bytes_max: usize) -> Self {
+    pub(crate) fn new(gate: &RequestGate<C>, bytes_max: usize) -> Self {
         Self {
             adapter: Arc::new(GrpcAdapter::new(gate, KvService::new)),
             bytes_max,
@@ -76,10 +75,10 @@ impl<C> NamedService for KvRouter<C> {
 
 impl<C: Consensus> Service<http::Request<Body>> for KvRouter<C> {
     type Response = http::Response<Body>;
-    type Error = Infallible;
+    type Error = !;
     type Future = ResponseFuture;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

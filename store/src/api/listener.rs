@@ -2,7 +2,6 @@
 //!
 //! Source: etcd, `server/embed/serve.go`.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -18,7 +17,7 @@ use tower::Service;
 
 use super::{cors, framing, http, kv};
 
-type GrpcFuture = BoxFuture<'static, Result<Response<tonic::body::Body>, Infallible>>;
+type GrpcFuture = BoxFuture<'static, Result<Response<tonic::body::Body>, !>>;
 
 /// The gRPC services of a listener.
 pub(super) struct GrpcServices {
@@ -42,18 +41,18 @@ pub(crate) struct ListenerService {
 
 impl ListenerService {
     /// Stops serving gRPC.
-    pub fn without_grpc(self) -> Self {
+    pub(crate) fn without_grpc(self) -> Self {
         Self { grpc: None, ..self }
     }
 
     /// Stops serving HTTP pages.
-    pub fn without_http_routes(self) -> Self {
+    pub(crate) fn without_http_routes(self) -> Self {
         Self { pages: None, ..self }
     }
 
     /// Rejects HTTP requests for other hosts, which protects a listener without TLS against DNS rebinding. An empty
     /// list and `*` allow all hosts.
-    pub fn with_host_whitelist(self, hosts: &[String]) -> Self {
+    pub(crate) fn with_host_whitelist(self, hosts: &[String]) -> Self {
         let allows_all = hosts.is_empty() || hosts.iter().any(|host| host == "*");
         Self {
             hosts: (!allows_all).then(|| hosts.into()),
@@ -62,7 +61,7 @@ impl ListenerService {
     }
 
     /// Allows cross-origin HTTP requests from these origins, or from all if one of them is `*`.
-    pub fn with_cors(self, origins: &[String]) -> Self {
+    pub(crate) fn with_cors(self, origins: &[String]) -> Self {
         Self {
             cors: (!origins.is_empty()).then(|| origins.into()),
             ..self
@@ -100,10 +99,10 @@ where
     B::Error: Into<BoxError>,
 {
     type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = Either<RouteFuture<Infallible>, BoxFuture<'static, Result<Response<Body>, Infallible>>>;
+    type Error = !;
+    type Future = Either<RouteFuture<!>, BoxFuture<'static, Result<Response<Body>, !>>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

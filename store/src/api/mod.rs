@@ -51,13 +51,15 @@ use crate::service::{
     ApiError, AuthService, ClaimService, ClusterService, Consensus, LeaseService, MaintenanceService, WatchSettings,
 };
 
-pub use gate::{CertificateName, OPERATION_KEY};
+pub(crate) use gate::CertificateName;
+pub use gate::OPERATION_KEY;
 #[cfg(test)]
 pub(crate) use http::gateway::{PATHS, PREFIXES};
 pub(crate) use jwt::JwtKey;
 pub(crate) use listener::ListenerService;
 pub(crate) use stopping::StopSignal;
-pub use users::{BoxedFuture, Credentials, TOKEN_TTL, UserSettings};
+pub(crate) use users::BoxedFuture;
+pub use users::{Credentials, TOKEN_TTL, UserSettings};
 
 use adapter::GrpcAdapter;
 use admission::AdmittingService;
@@ -68,10 +70,6 @@ use health::HealthService;
 use kv::KvRouter;
 use listener::GrpcServices;
 use users::Authenticator;
-
-/// Default maximum size of a message from a client: etcd's limit of a request and its allowance for overhead, so that
-/// a request slightly above the limit gets etcd's own error.
-pub const MESSAGE_BYTES_MAX: usize = crate::service::validate::REQUEST_BYTES_MAX + (512 << 10);
 
 /// Creates all services on a member's client URL. `now` is the node's [`tribunal_env::Clock::monotonic`].
 pub fn router<C: Consensus>(
@@ -172,7 +170,7 @@ pub(crate) fn monitoring_service<C: Consensus>(consensus: C) -> ListenerService 
 /// Answers a method of an unknown service with its name, which tonic's own response lacks.
 async fn unknown_service_response(uri: Uri) -> Response<Body> {
     let path = uri.path().trim_start_matches('/').replace('/', ".");
-    let method = path.strip_prefix("etcdserverpb.").unwrap_or(&path);
+    let method = path.trim_prefix("etcdserverpb.");
     to_grpc_status(ApiError::unimplemented(method)).into_http()
 }
 

@@ -19,17 +19,17 @@ use crate::service::ApiError;
 pub(crate) struct StopSignal(Arc<SetOnce<()>>);
 
 impl StopSignal {
-    pub fn raise(&self) {
+    pub(crate) fn raise(&self) {
         // Raising it again changes nothing.
         let _ = self.0.set(());
     }
 
-    pub async fn raised(self) {
+    pub(crate) async fn raised(self) {
         self.0.wait().await;
     }
 
     /// Returns a stream of responses that ends with an error once the signal is raised.
-    pub fn interrupt<T: Send + 'static>(
+    pub(crate) fn interrupt<T: Send + 'static>(
         &self,
         responses: impl Stream<Item = Result<T, Status>> + Send + 'static,
     ) -> BoxStream<T> {

@@ -6,8 +6,6 @@
 //!
 //! Source: gRPC's documentation, "gRPC over HTTP2".
 
-use std::convert::Infallible;
-
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::stream;
 use http_body::Frame;
@@ -69,7 +67,7 @@ pub(super) fn encode_response(message: impl Message) -> Result<Response<Body>, S
     let mut trailers = HeaderMap::with_capacity(1);
     trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
     let frames = [Frame::data(Bytes::from(bytes)), Frame::trailers(trailers)];
-    let body = StreamBody::new(stream::iter(frames.map(Ok::<_, Infallible>)));
+    let body = StreamBody::new(stream::iter(frames.map(Ok::<_, !>)));
     let mut response = Response::new(Body::new(body));
     let grpc = HeaderValue::from_static("application/grpc");
     response.headers_mut().insert(CONTENT_TYPE, grpc);
@@ -103,7 +101,7 @@ mod tests {
 
     /// Reads a body that arrives in frames of this size, with a limit of 100 bytes.
     fn decoded(body: &[u8], frame_bytes: usize) -> Result<PutRequest, Code> {
-        let frame = |chunk| Ok::<_, Infallible>(Frame::data(Bytes::copy_from_slice(chunk)));
+        let frame = |chunk| Ok::<_, !>(Frame::data(Bytes::copy_from_slice(chunk)));
         let frames: Vec<_> = body.chunks(frame_bytes).map(frame).collect();
         let request = Request::new(Body::new(StreamBody::new(stream::iter(frames))));
         let read = decode_request(request, 100).now_or_never().expect("nothing waits");

@@ -33,7 +33,7 @@ const TOKEN_KEYS: [&str; 2] = ["token", "authorization"];
 const USED_MIN: usize = 10_000;
 
 /// A boxed future.
-pub type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub(crate) type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The cryptography and the clock for users, provided by the environment: slow hashes, randomness, the time of day.
 pub trait Credentials: Send + Sync + 'static {
@@ -99,7 +99,7 @@ struct TokenUsage {
 }
 
 impl Authenticator {
-    pub fn new(settings: UserSettings, jwt: Option<Arc<JwtKey>>) -> Self {
+    pub(crate) fn new(settings: UserSettings, jwt: Option<Arc<JwtKey>>) -> Self {
         Self {
             settings,
             jwt,
@@ -107,7 +107,7 @@ impl Authenticator {
         }
     }
 
-    pub fn extract_credentials(
+    pub(crate) fn extract_credentials(
         &self,
         metadata: &MetadataMap,
         certificate: Option<&CertificateName>,
@@ -127,7 +127,7 @@ impl Authenticator {
     }
 
     /// Returns the caller, or `None` if the state does not know the user: it may be outdated.
-    pub fn identify_caller(
+    pub(crate) fn identify_caller(
         &self,
         auth: &Auth,
         claims: &RequestCredentials,
@@ -153,7 +153,7 @@ impl Authenticator {
     }
 
     /// Returns the result for credentials that no state knows.
-    pub fn resolve_unknown_credentials(claims: &RequestCredentials) -> Result<Caller, ApiError> {
+    pub(crate) fn resolve_unknown_credentials(claims: &RequestCredentials) -> Result<Caller, ApiError> {
         match claims {
             RequestCredentials::Anonymous | RequestCredentials::Certificate(_) => Ok(Caller::STRANGER),
             RequestCredentials::SimpleToken(_) | RequestCredentials::Jwt(_) | RequestCredentials::InvalidJwt => {
@@ -163,7 +163,7 @@ impl Authenticator {
     }
 
     /// Creates a token for a user whose password has this hash.
-    pub fn issue_token(&self, key: &[u8], user: u64, password: &[u8], issued: Duration) -> String {
+    pub(crate) fn issue_token(&self, key: &[u8], user: u64, password: &[u8], issued: Duration) -> String {
         let signed = format!("{user}.{}", issued.as_secs());
         let signature = hmac::sign(&signing_key(key), &signing_input(&signed, password));
         format!("{signed}.{}", hex::encode(signature))

@@ -22,7 +22,7 @@ pub(super) struct WatchAdapter<C> {
 }
 
 impl<C: Consensus> WatchAdapter<C> {
-    pub fn new(gate: RequestGate<C>, settings: WatchSettings) -> Self {
+    pub(crate) fn new(gate: RequestGate<C>, settings: WatchSettings) -> Self {
         Self {
             service: WatchService::new(gate.consensus.clone()),
             gate,

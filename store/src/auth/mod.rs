@@ -45,7 +45,7 @@ pub enum Caller {
 
 impl Caller {
     /// A client whose credentials belong to no user.
-    pub const STRANGER: Self = Self::User(2);
+    pub(crate) const STRANGER: Self = Self::User(2);
 
     /// Encodes the caller for log entries.
     pub fn number(self) -> u64 {
@@ -187,7 +187,7 @@ impl Auth {
     }
 
     /// Returns the record of a user.
-    pub fn user_of(&self, number: u64) -> Option<&User> {
+    pub(crate) fn user_of(&self, number: u64) -> Option<&User> {
         self.users.get(&number)
     }
 
@@ -219,7 +219,7 @@ impl Auth {
     }
 
     /// Returns true if the caller has a role.
-    pub fn has_role(&self, caller: Caller, role: &str) -> bool {
+    pub(crate) fn has_role(&self, caller: Caller, role: &str) -> bool {
         let Caller::User(number) = caller else { return false };
         let user = self.users.get(&number);
         user.is_some_and(|user| user.roles.iter().any(|own| own == role))
@@ -229,7 +229,7 @@ impl Auth {
     ///
     /// # Errors
     /// The caller has no credentials.
-    pub fn check_known(&self, caller: Caller) -> Result<(), AuthError> {
+    pub(crate) fn check_known(&self, caller: Caller) -> Result<(), AuthError> {
         if self.is_enabled && caller == Caller::Nobody {
             return Err(AuthError::Nobody);
         }
@@ -240,7 +240,7 @@ impl Auth {
     ///
     /// # Errors
     /// The caller is no user, or does not have the role `root`.
-    pub fn check_admin(&self, caller: Caller) -> Result<(), AuthError> {
+    pub(crate) fn check_admin(&self, caller: Caller) -> Result<(), AuthError> {
         self.check_known(caller)?;
         match caller {
             Caller::User(number) if self.is_enabled => match self.users.get(&number) {

@@ -31,7 +31,7 @@ impl Auth {
     ///
     /// # Errors
     /// The state is damaged; the error says how.
-    pub fn from_stored(stored: &pb::Auth) -> Result<Self, &'static str> {
+    pub(crate) fn from_stored(stored: &pb::Auth) -> Result<Self, &'static str> {
         let users = stored.users.iter().map(|pb::User { number, user }| {
             let user = user.as_ref().ok_or("a user is empty")?;
             Ok((*number, deep_copy_user(user)))
@@ -49,7 +49,12 @@ impl Auth {
     ///
     /// # Errors
     /// The state is damaged; the error says how.
-    pub fn from_etcd(is_enabled: bool, revision: u64, users: &[User], roles: &[Role]) -> Result<Self, &'static str> {
+    pub(crate) fn from_etcd(
+        is_enabled: bool,
+        revision: u64,
+        users: &[User],
+        roles: &[Role],
+    ) -> Result<Self, &'static str> {
         let numbers = 3..;
         let users: BTreeMap<u64, User> = numbers.zip(users.iter().map(deep_copy_user)).collect();
         let revision = revision.max(1 + users.len() as u64);

@@ -15,8 +15,10 @@ mod write;
 #[cfg(test)]
 mod tests;
 
-pub use read::{BoltError, File, ReadAt};
-pub use write::{Bucket, Entry, Pages, write};
+pub(crate) use read::File;
+pub(crate) use read::{BoltError, ReadAt};
+pub(crate) use write::Pages;
+pub(crate) use write::{Bucket, Entry, write};
 
 pub(crate) use write::{BucketLeaves, PageWriter};
 

@@ -29,14 +29,9 @@ pub enum BoltError {
 }
 
 /// Bytes that can be read at any offset.
-pub trait ReadAt {
+pub(crate) trait ReadAt {
     /// Returns the number of bytes.
     fn len(&self) -> u64;
-
-    /// Returns true if there are no bytes.
-    fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
 
     /// Fills `bytes`, starting at `offset`.
     ///
@@ -59,7 +54,7 @@ impl ReadAt for &[u8] {
 }
 
 /// An open file.
-pub struct File<R> {
+pub(crate) struct File<R> {
     bytes: R,
     meta: Meta,
 }
@@ -131,7 +126,7 @@ impl<R: ReadAt> File<R> {
     ///
     /// # Errors
     /// The file is not a bbolt database.
-    pub fn open(bytes: R) -> Result<Self, BoltError> {
+    pub(crate) fn open(bytes: R) -> Result<Self, BoltError> {
         // The second metadata is one page after the first. If only the second is valid, the page size is unknown.
         let offsets = std::iter::once(0).chain((9..=16).map(|power| 1 << power));
         let newest = offsets
@@ -145,7 +140,7 @@ impl<R: ReadAt> File<R> {
     ///
     /// # Errors
     /// The file is damaged, or `each` fails.
-    pub fn for_each<E: From<BoltError>>(
+    pub(crate) fn for_each<E: From<BoltError>>(
         &self,
         bucket: &str,
         mut each: impl FnMut(Bytes, Bytes) -> Result<(), E>,

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use bytes::Bytes;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
@@ -60,7 +62,7 @@ fn falls_back_to_second_meta_page() {
     file[30] ^= 1;
     assert_eq!(read(&file, "key").expect("the other one is whole"), entries);
     file[4096 + 30] ^= 1;
-    assert!(matches!(read(&file, "key"), Err(super::BoltError::NoDatabase)));
+    assert_matches!(read(&file, "key"), Err(super::BoltError::NoDatabase));
 }
 
 proptest! {

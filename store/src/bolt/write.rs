@@ -42,7 +42,7 @@ impl Entry for (Bytes, Bytes) {
 
 /// A bucket with its entries, in ascending order of their keys.
 #[derive(Clone, Debug)]
-pub struct Bucket<E> {
+pub(crate) struct Bucket<E> {
     /// The bucket's name.
     pub name: &'static str,
     /// The entries; their keys are unique.
@@ -50,7 +50,7 @@ pub struct Bucket<E> {
 }
 
 /// Lays out a file with these buckets, which must be in ascending order of their names. Pages are generated on demand.
-pub fn write<E: Entry>(buckets: Vec<Bucket<E>>) -> Pages<E> {
+pub(crate) fn write<E: Entry>(buckets: Vec<Bucket<E>>) -> Pages<E> {
     let leaves = buckets
         .iter()
         .map(|bucket| (bucket.name, BucketLeaves::of(&bucket.entries)));
@@ -70,7 +70,7 @@ pub struct Pages<E> {
 
 impl<E: Entry> Pages<E> {
     /// Size of the whole file in bytes.
-    pub fn size_bytes(&self) -> u64 {
+    pub(crate) fn size_bytes(&self) -> u64 {
         self.writer.size_bytes()
     }
 }
@@ -125,14 +125,14 @@ fn add_element(level: &mut Vec<TreeNode>, key: &[u8], value_len: usize) {
 pub(crate) struct BucketLeaves(Vec<TreeNode>);
 
 impl BucketLeaves {
-    pub fn of<E: Entry>(entries: &[E]) -> Self {
+    pub(crate) fn of<E: Entry>(entries: &[E]) -> Self {
         let mut leaves = Self::default();
         entries.iter().for_each(|entry| leaves.add(entry));
         leaves
     }
 
     /// Makes room for the next entry.
-    pub fn add(&mut self, entry: &impl Entry) {
+    pub(crate) fn add(&mut self, entry: &impl Entry) {
         add_element(&mut self.0, entry.key().as_ref(), entry.value_len());
     }
 }
@@ -185,7 +185,7 @@ enum PageCursor {
 
 impl PageWriter {
     /// Lays out a file with these buckets, which must be in ascending order of their names.
-    pub fn new(buckets: Vec<(&'static str, BucketLeaves)>) -> Self {
+    pub(crate) fn new(buckets: Vec<(&'static str, BucketLeaves)>) -> Self {
         // Two pages of metadata, the list of free pages, and the root bucket, whose few names fit into one page.
         let mut next = 4;
         let layouts = buckets
@@ -198,12 +198,12 @@ impl PageWriter {
         }
     }
 
-    pub fn size_bytes(&self) -> u64 {
+    pub(crate) fn size_bytes(&self) -> u64 {
         self.pages * PAGE_BYTES as u64
     }
 
     /// Returns how many entries [`Self::next_part`] needs. They continue from one bucket to the next.
-    pub fn entries_of_next_part(&self) -> usize {
+    pub(crate) fn entries_of_next_part(&self) -> usize {
         match self.at {
             PageCursor::Node { bucket, level: 0, node } => self.layouts[bucket].levels[0][node].elements.len(),
             PageCursor::Front | PageCursor::Node { .. } | PageCursor::End => 0,
@@ -211,7 +211,7 @@ impl PageWriter {
     }
 
     /// Returns the next pages, or `None` at the end of the file.
-    pub fn next_part<E: Entry>(&mut self, entries: &[E]) -> Option<Bytes> {
+    pub(crate) fn next_part<E: Entry>(&mut self, entries: &[E]) -> Option<Bytes> {
         match self.at {
             PageCursor::Front => {
                 self.at = self.next_node(0, 0, 0);

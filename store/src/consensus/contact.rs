@@ -39,7 +39,7 @@ enum LastContact<E: Env> {
 }
 
 impl<E: Env> LeaderContact<E> {
-    pub fn new(settings: &NodeSettings) -> Self {
+    pub(crate) fn new(settings: &NodeSettings) -> Self {
         Self {
             // By then a follower has tried an election, and the slowest usable link has carried another heartbeat.
             timeout: 2 * settings.election + settings.heartbeat,
@@ -48,12 +48,12 @@ impl<E: Env> LeaderContact<E> {
         }
     }
 
-    pub fn follow(&self, metrics: MetricsReceiver<E>) {
+    pub(crate) fn follow(&self, metrics: MetricsReceiver<E>) {
         self.metrics.get_or_init(|| metrics);
     }
 
     /// Notes a message from the leader of `term`. Only a heartbeat says whether that leader lacks a quorum.
-    pub fn note_append(&self, term: u64, lacks_quorum: Option<bool>) {
+    pub(crate) fn note_append(&self, term: u64, lacks_quorum: Option<bool>) {
         if self
             .metrics
             .get()
@@ -71,24 +71,24 @@ impl<E: Env> LeaderContact<E> {
     }
 
     /// Notes a vote for this member. If it wins, the votes are its contact until the first heartbeats return.
-    pub fn note_granted_vote(&self) {
+    pub(crate) fn note_granted_vote(&self) {
         *self.lock() = LastContact::At(InstantOf::<Types<E>>::now());
     }
 
-    pub fn has_leader(&self) -> bool {
+    pub(crate) fn has_leader(&self) -> bool {
         self.metrics
             .get()
             .is_some_and(|metrics| self.leader(&metrics.borrow_watched()).is_some())
     }
 
     /// Returns the current term if this member leads it, and no quorum has responded recently.
-    pub fn term_led_without_quorum(&self) -> Option<u64> {
+    pub(crate) fn term_led_without_quorum(&self) -> Option<u64> {
         let metrics = self.metrics.get()?.borrow_watched();
         (metrics.state == ServerState::Leader && self.leader(&metrics).is_none()).then_some(metrics.current_term)
     }
 
     /// Returns true if this member and the `others` are a majority of each set of voters.
-    pub fn is_quorum_with_leader(&self, others: &BTreeSet<u64>) -> bool {
+    pub(crate) fn is_quorum_with_leader(&self, others: &BTreeSet<u64>) -> bool {
         self.metrics.get().is_some_and(|metrics| {
             let metrics = metrics.borrow_watched();
             let is_counted = |voter: &&u64| **voter == metrics.id || others.contains(voter);
@@ -98,7 +98,7 @@ impl<E: Env> LeaderContact<E> {
     }
 
     /// Returns the leader that these metrics name, if the contact is recent.
-    pub fn leader(&self, metrics: &RaftMetrics<Types<E>>) -> Option<MemberId> {
+    pub(crate) fn leader(&self, metrics: &RaftMetrics<Types<E>>) -> Option<MemberId> {
         let leader = metrics.current_leader?;
         let leads = metrics.state == ServerState::Leader;
         let is_recent = |contact: &InstantOf<Types<E>>| contact.elapsed() < self.timeout;

@@ -55,5 +55,5 @@ pub use settings::{ENTRIES_KEPT, NodeSettings, QUOTA_BYTES, StartError};
 pub use storage::log::LogStore;
 pub use storage::machine::Machine;
 pub use storage::restore::restore;
-pub use types::{Member, Proposal, Reply, Types};
+pub use types::{Member, Reply, Types};
 pub use wire::MAY_ARRIVE_TWICE;

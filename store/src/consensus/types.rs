@@ -82,7 +82,7 @@ impl Proposal {
     pub(super) const KIND: u8 = 1;
 
     /// Encodes a command.
-    pub fn new(command: &peer::Command) -> Self {
+    pub(crate) fn new(command: &peer::Command) -> Self {
         let mut payload = Vec::with_capacity(1 + command.encoded_len());
         payload.push(Self::KIND);
         command
@@ -105,7 +105,7 @@ impl Proposal {
     ///
     /// # Errors
     /// The bytes are not a command.
-    pub fn command(&self) -> Result<peer::Command, prost::DecodeError> {
+    pub(crate) fn command(&self) -> Result<peer::Command, prost::DecodeError> {
         peer::Command::decode(self.0.slice(1..))
     }
 

@@ -114,7 +114,7 @@ const GROUPS: &[IgnoredFlagGroup] = &[
 
 /// Returns the kind of an ignored flag, and the reason why it has no effect.
 pub(super) fn find_ignored_flag(name: &str) -> Option<(FlagKind, &'static str)> {
-    let name = name.strip_prefix(EXPERIMENTAL).unwrap_or(name);
+    let name = name.trim_prefix(EXPERIMENTAL);
     let is_in = |names: &str| names.split_ascii_whitespace().any(|known| known == name);
     GROUPS.iter().find_map(|group| {
         let with_value = is_in(group.with_value).then_some(FlagKind::Value);

@@ -46,7 +46,7 @@ pub struct Manifest {
 
 impl Manifest {
     /// Returns true if the file was written by version 1, which keeps only the ids.
-    pub fn is_of_first_version(&self) -> bool {
+    pub(crate) fn is_of_first_version(&self) -> bool {
         self.instance == 0
     }
 }

@@ -32,7 +32,8 @@ use crate::consensus::Identity;
 use crate::wal::WalError;
 use crate::wal::snapshot::UNFINISHED;
 use manifest::Manifest;
-pub use watermark::{DurablePoint, Watermark};
+pub(crate) use watermark::DurablePoint;
+pub use watermark::Watermark;
 
 /// The directory of both files, relative to the data directory.
 pub const FOLDER: &str = "member";
@@ -152,7 +153,7 @@ impl<E: Env> Folder<E> {
     }
 
     /// True if the member had begun when the directory was opened.
-    pub fn had_begun(&self) -> bool {
+    pub(crate) fn had_begun(&self) -> bool {
         self.had_begun
     }
 

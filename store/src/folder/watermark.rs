@@ -155,7 +155,7 @@ impl<E: Env> Watermark<E> {
     }
 
     /// Returns true if a power loss would take so many notes that a sync is due.
-    pub fn is_sync_due(&self) -> bool {
+    pub(crate) fn is_sync_due(&self) -> bool {
         self.unsynced >= NOTES_UNSYNCED_MAX
     }
 
@@ -187,7 +187,7 @@ fn decode(slot: &[u8]) -> Option<(u64, DurablePoint)> {
     if crc32c::crc32c(content) != u32::from_le_bytes(*checksum) {
         return None;
     }
-    let mut fields = numbers.chunks_exact(8).map(|field| {
+    let mut fields = numbers.as_chunks::<8>().0.iter().map(|field| {
         let field = field.first_chunk::<8>().copied().unwrap_or_default();
         u64::from_le_bytes(field)
     });

@@ -29,12 +29,12 @@ const CAPACITY_MIN: usize = 1_024;
 pub(super) struct Changes(VecDeque<Change>);
 
 impl Changes {
-    pub fn push(&mut self, change: Change) {
+    pub(crate) fn push(&mut self, change: Change) {
         self.0.push_back(change);
     }
 
     /// Removes the oldest change if its revision is older than `compacted`. That revision itself can still be watched.
-    pub fn pop_compacted(&mut self, compacted: i64) -> Option<Bytes> {
+    pub(crate) fn pop_compacted(&mut self, compacted: i64) -> Option<Bytes> {
         let change = self.0.pop_front_if(|change| change.main < compacted)?;
         if self.0.capacity() > 8 * self.0.len().max(CAPACITY_MIN) {
             self.0.shrink_to(2 * self.0.len());
@@ -43,7 +43,7 @@ impl Changes {
     }
 
     /// Returns true if there is a change before `revision`.
-    pub fn has_before(&self, revision: i64) -> bool {
+    pub(crate) fn has_before(&self, revision: i64) -> bool {
         self.0.front().is_some_and(|change| change.main < revision)
     }
 }

@@ -25,7 +25,7 @@ use crate::auth::Auth;
 
 /// A chunk is closed when its content reaches this size: large enough to be read and sent efficiently, small enough to
 /// be held many times over. It can exceed this by one version.
-pub const CHUNK_BYTES: usize = 1 << 20;
+pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 
 const FORMAT: u32 = 4;
 /// The previous version, for a state without alarms: earlier versions of this program can read it.
@@ -75,10 +75,6 @@ impl Kv {
     pub fn freeze(&mut self) -> FrozenKv {
         FrozenKv::from_kv(self)
     }
-
-    /// Does nothing: dropping a [`FrozenKv`] releases its versions.
-    #[doc(hidden)]
-    pub fn thaw(&mut self) {}
 
     /// Decodes a state.
     ///
@@ -166,7 +162,7 @@ impl FrozenKv {
 
     /// Returns the next part, read from the current store, or `None` after the last one. Each part must be sealed
     /// before the next.
-    pub fn next(&mut self, kv: &Kv) -> Option<Part> {
+    pub(crate) fn next(&mut self, kv: &Kv) -> Option<Part> {
         match std::mem::replace(&mut self.next, NextPart::Nothing) {
             NextPart::Head => {
                 self.next = NextPart::First;
@@ -201,7 +197,7 @@ impl FrozenKv {
     }
 
     /// Encodes a part.
-    pub fn seal(&mut self, part: Part) -> Bytes {
+    pub(crate) fn seal(&mut self, part: Part) -> Bytes {
         let bytes = Bytes::from(Chunk { content: Some(part.0) }.encode_to_vec());
         self.hash.update(&bytes);
         self.chunks += 1;
@@ -272,7 +268,7 @@ impl FrozenKv {
 
 /// Decodes a state from successive chunks.
 #[derive(Default)]
-pub struct Decoder {
+pub(crate) struct Decoder {
     kv: Option<Kv>,
     hash: Xxh3,
     chunks: usize,
@@ -284,7 +280,7 @@ impl Decoder {
     ///
     /// # Errors
     /// The chunk is not the output of [`Kv::encode`], or out of place.
-    pub fn add(&mut self, bytes: &Bytes) -> Result<(), CheckpointError> {
+    pub(crate) fn add(&mut self, bytes: &Bytes) -> Result<(), CheckpointError> {
         let decoded = Chunk::decode(bytes.clone()).map_err(|error| self.damaged_error(error.to_string()))?;
         let content = decoded.content.ok_or_else(|| self.damaged_error("it is empty"))?;
         match (content, &mut self.kv) {
@@ -316,7 +312,7 @@ impl Decoder {
     ///
     /// # Errors
     /// The tail is missing.
-    pub fn finish(self) -> Result<Kv, CheckpointError> {
+    pub(crate) fn finish(self) -> Result<Kv, CheckpointError> {
         match self.kv {
             Some(kv) if self.complete => Ok(kv),
             _ => Err(CheckpointError::Cut { chunks: self.chunks }),

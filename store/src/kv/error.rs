@@ -17,7 +17,7 @@ pub enum KvError {
     /// The lease does not exist.
     #[error("the lease does not exist")]
     LeaseNotFound,
-    /// The response would exceed [`super::ANSWER_BYTES_MAX`].
+    /// The response would exceed `ANSWER_BYTES_MAX`.
     #[error("the answer is too large")]
     AnswerTooLarge,
     /// A lease with that id already exists.

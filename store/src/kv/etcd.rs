@@ -347,7 +347,7 @@ impl Kv {
     ///
     /// # Errors
     /// The database is damaged, or has data that this store cannot keep.
-    pub fn from_etcd(database: impl ReadAt) -> Result<Self, ImportError> {
+    pub(crate) fn from_etcd(database: impl ReadAt) -> Result<Self, ImportError> {
         let file = bolt::File::open(database)?;
         let mut kv = Self::new();
         file.for_each("meta", |name, value| {

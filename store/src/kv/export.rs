@@ -86,12 +86,12 @@ impl Kv {
 
 impl ExportLayout {
     /// Reads a slice of the state, and returns true once all of it is measured.
-    pub fn measure_slice(&mut self, kv: &Kv) -> Result<bool, ExportInterrupted> {
+    pub(crate) fn measure_slice(&mut self, kv: &Kv) -> Result<bool, ExportInterrupted> {
         self.versions.visit_slice(kv, |record| self.leaves.add(&record))
     }
 
     /// Lays out the file, after the last slice.
-    pub fn finish(self, surroundings: &RaftMetadata) -> ExportPages {
+    pub(crate) fn finish(self, surroundings: &RaftMetadata) -> ExportPages {
         let mut versions_leaves = Some(self.leaves);
         let mut buckets = Vec::new();
         let mut pending = VecDeque::new();
@@ -115,12 +115,12 @@ impl ExportLayout {
 }
 
 impl ExportPages {
-    pub fn size_bytes(&self) -> u64 {
+    pub(crate) fn size_bytes(&self) -> u64 {
         self.writer.size_bytes()
     }
 
     /// Reads a slice of the state if the next pages need it. Returns true once they need no more.
-    pub fn read_slice(&mut self, kv: &Kv) -> Result<bool, ExportInterrupted> {
+    pub(crate) fn read_slice(&mut self, kv: &Kv) -> Result<bool, ExportInterrupted> {
         let wanted = self.writer.entries_of_next_part().max(2 * SLICE_VERSIONS);
         if self.pending.len() >= wanted || matches!(self.versions.stage, Stage::Done) {
             return Ok(true);
@@ -133,7 +133,7 @@ impl ExportPages {
     }
 
     /// Returns the next pages, or `None` if their entries are not read yet or the file is complete.
-    pub fn next_part(&mut self) -> Option<Bytes> {
+    pub(crate) fn next_part(&mut self) -> Option<Bytes> {
         let count = self.writer.entries_of_next_part();
         let entries: Vec<Record> = (count <= self.pending.len()).then(|| self.pending.drain(..count).collect())?;
         self.writer.next_part(&entries)

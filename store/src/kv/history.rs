@@ -22,7 +22,7 @@ pub(super) struct Version {
 
 impl Version {
     /// Returns the version that a delete creates.
-    pub fn tombstone(main: i64, sub: i64) -> Self {
+    pub(crate) fn tombstone(main: i64, sub: i64) -> Self {
         Self {
             main,
             sub,
@@ -33,18 +33,18 @@ impl Version {
         }
     }
 
-    pub fn is_deleted(&self) -> bool {
+    pub(crate) fn is_deleted(&self) -> bool {
         self.version == 0
     }
 
-    pub fn key_value(&self, key: &Bytes) -> KeyValue {
+    pub(crate) fn key_value(&self, key: &Bytes) -> KeyValue {
         KeyValue {
             value: self.value.clone(),
             ..self.key_only(key)
         }
     }
 
-    pub fn key_only(&self, key: &Bytes) -> KeyValue {
+    pub(crate) fn key_only(&self, key: &Bytes) -> KeyValue {
         KeyValue {
             key: key.clone(),
             create_revision: self.create_revision,
@@ -56,7 +56,7 @@ impl Version {
     }
 
     /// Approximate size of this version in bytes.
-    pub fn size_bytes(&self, key: &[u8]) -> u64 {
+    pub(crate) fn size_bytes(&self, key: &[u8]) -> u64 {
         (size_of::<Self>() + key.len() + self.value.len()) as u64
     }
 }
@@ -68,14 +68,14 @@ pub(super) struct History {
 }
 
 impl History {
-    pub fn starting_with(version: Version) -> Self {
+    pub(crate) fn starting_with(version: Version) -> Self {
         Self {
             versions: vec![version],
         }
     }
 
     /// Returns the key's version at a revision, if it existed.
-    pub fn version_at(&self, revision: i64) -> Option<&Version> {
+    pub(crate) fn version_at(&self, revision: i64) -> Option<&Version> {
         let newest = self.newest();
         let version = if newest.main <= revision {
             newest
@@ -86,7 +86,7 @@ impl History {
         (!version.is_deleted()).then_some(version)
     }
 
-    pub fn push(&mut self, version: Version) {
+    pub(crate) fn push(&mut self, version: Version) {
         let newest = self.newest();
         let before = (newest.main, newest.sub);
         let after = (version.main, version.sub);
@@ -94,17 +94,17 @@ impl History {
         self.versions.push(version);
     }
 
-    pub fn newest(&self) -> &Version {
+    pub(crate) fn newest(&self) -> &Version {
         self.versions.last().expect("a key that is known has a version")
     }
 
     /// Returns the versions visible at revision `compacted` or later.
-    pub fn versions_since(&self, compacted: i64) -> &[Version] {
+    pub(crate) fn versions_since(&self, compacted: i64) -> &[Version] {
         &self.versions[self.compacted_version_count(compacted)..]
     }
 
     /// Returns the version that a change created.
-    pub fn version_created_by(&self, change: (i64, i64)) -> Option<&Version> {
+    pub(crate) fn version_created_by(&self, change: (i64, i64)) -> Option<&Version> {
         let index = self
             .versions
             .binary_search_by_key(&change, |version| (version.main, version.sub));
@@ -122,7 +122,7 @@ impl History {
     }
 
     /// Removes the versions that [`History::versions_since`] leaves out. The caller must remove an empty history.
-    pub fn remove_compacted(&mut self, compacted: i64) -> Vec<Version> {
+    pub(crate) fn remove_compacted(&mut self, compacted: i64) -> Vec<Version> {
         match self.compacted_version_count(compacted) {
             0 => Vec::new(),
             forgotten => {
@@ -133,7 +133,7 @@ impl History {
         }
     }
 
-    pub fn versions(&self) -> &[Version] {
+    pub(crate) fn versions(&self) -> &[Version] {
         &self.versions
     }
 }

@@ -18,7 +18,7 @@ use super::txn::Transaction;
 use super::{Kv, KvError};
 
 /// Longest time to live in seconds: etcd's `MaxLeaseTTL`.
-pub const TTL_MAX: i64 = 9_000_000_000;
+pub(crate) const TTL_MAX: i64 = 9_000_000_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lease {
@@ -41,7 +41,7 @@ impl Kv {
     }
 
     /// Returns the keys attached to a lease, in order.
-    pub fn lease_keys(&self, id: i64) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn lease_keys(&self, id: i64) -> impl Iterator<Item = &Bytes> {
         self.leases.get(&id).into_iter().flat_map(|lease| &lease.keys)
     }
 

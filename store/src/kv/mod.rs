@@ -57,14 +57,16 @@ use tribunal_proto::peer::{AuthChange, AuthChanged, Command, CommandReply, comma
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 pub use changes::Change;
-pub use checkpoint::{CHUNK_BYTES, CheckpointError, Decoder, FrozenKv, Part};
+pub use checkpoint::Part;
+pub(crate) use checkpoint::{Decoder, FrozenKv};
 pub use error::KvError;
-pub use etcd::{Export, ImportError, RaftMetadata, Record};
-pub use hash::KvHash;
-pub use lease::TTL_MAX;
-pub use range::KeyRange;
-pub use response_budget::ANSWER_BYTES_MAX;
-pub use txn::{count_operations, is_read_only};
+pub(crate) use etcd::RaftMetadata;
+pub use etcd::{Export, ImportError, Record};
+pub(crate) use hash::KvHash;
+pub(crate) use range::KeyRange;
+pub(crate) use response_budget::ANSWER_BYTES_MAX;
+pub(crate) use txn::count_operations;
+pub use txn::is_read_only;
 
 pub(crate) use compaction::ReclaimProgress;
 pub(crate) use export::{ExportInterrupted, ExportLayout, ExportPages};
@@ -331,7 +333,12 @@ fn next_digest(digest: u128, key: &[u8], version: &Version) -> u128 {
     bytes[..16].copy_from_slice(&digest.to_le_bytes());
     let numbers = [*main, *sub, *create_revision, *version, *lease].map(i64::to_le_bytes);
     let hashes = [xxh3_64(key), xxh3_64(value)].map(u64::to_le_bytes);
-    for (slot, number) in bytes[16..].chunks_exact_mut(8).zip(numbers.into_iter().chain(hashes)) {
+    for (slot, number) in bytes[16..]
+        .as_chunks_mut::<8>()
+        .0
+        .iter_mut()
+        .zip(numbers.into_iter().chain(hashes))
+    {
         slot.copy_from_slice(&number);
     }
     xxh3_128(&bytes)

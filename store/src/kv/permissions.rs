@@ -48,7 +48,7 @@ impl Kv {
     ///
     /// # Errors
     /// The caller lacks the permission.
-    pub fn check_txn(&self, caller: Caller, request: &TxnRequest) -> Result<(), KvError> {
+    pub(crate) fn check_txn(&self, caller: Caller, request: &TxnRequest) -> Result<(), KvError> {
         for compare in &request.compare {
             self.auth
                 .check(caller, Access::Read, &compare.key, &compare.range_end)?;
@@ -61,7 +61,7 @@ impl Kv {
     ///
     /// # Errors
     /// The caller lacks the permission.
-    pub fn check_lease_of(&self, caller: Caller, access: Access, lease: i64) -> Result<(), KvError> {
+    pub(crate) fn check_lease_of(&self, caller: Caller, access: Access, lease: i64) -> Result<(), KvError> {
         self.auth.check_known(caller)?;
         if self.auth.check_admin(caller).is_ok() {
             return Ok(());

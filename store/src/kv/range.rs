@@ -16,7 +16,7 @@ use super::slices::{CollectedKeys, Session, StateAccess};
 
 /// The keys that a request selects by `key` and `range_end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyRange<'a> {
+pub(crate) enum KeyRange<'a> {
     /// Only this key.
     One(&'a [u8]),
     /// From this key to the end (`range_end` is one zero byte).
@@ -27,7 +27,7 @@ pub enum KeyRange<'a> {
 
 impl<'a> KeyRange<'a> {
     /// Interprets the two fields as etcd does (`mkGteRange`).
-    pub fn new(key: &'a [u8], range_end: &'a [u8]) -> Self {
+    pub(crate) fn new(key: &'a [u8], range_end: &'a [u8]) -> Self {
         match range_end {
             [] => Self::One(key),
             [0] => Self::From(key),
@@ -36,7 +36,7 @@ impl<'a> KeyRange<'a> {
     }
 
     /// Returns true if the range contains `key`.
-    pub fn contains(&self, key: &[u8]) -> bool {
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
         match *self {
             Self::One(only) => key == only,
             Self::From(first) => first <= key,

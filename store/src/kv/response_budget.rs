@@ -14,7 +14,7 @@ use super::{Kv, KvError};
 
 /// Maximum bytes of keys and values in one response, each with a constant for its numbers. etcd's clients and servers
 /// stop at 2 GiB; no one pages through a store in steps this large.
-pub const ANSWER_BYTES_MAX: usize = 256 << 20;
+pub(crate) const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// The bytes that a response may still take.
 #[derive(Clone, Copy)]
@@ -24,25 +24,25 @@ pub(super) struct ResponseBudget {
 
 impl ResponseBudget {
     /// Creates the room for a whole response.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             left: Some(ANSWER_BYTES_MAX),
         }
     }
 
     /// Takes room for keys and values. Once something did not fit, every later call fails.
-    pub fn reserve<'a>(&mut self, kvs: impl IntoIterator<Item = &'a KeyValue>) -> Result<(), KvError> {
+    pub(crate) fn reserve<'a>(&mut self, kvs: impl IntoIterator<Item = &'a KeyValue>) -> Result<(), KvError> {
         self.reserve_bytes(kvs.into_iter().map(key_value_bytes).sum())
     }
 
     /// Like [`ResponseBudget::reserve`], for keys and values that are already measured.
-    pub fn reserve_bytes(&mut self, needed: usize) -> Result<(), KvError> {
+    pub(crate) fn reserve_bytes(&mut self, needed: usize) -> Result<(), KvError> {
         self.left = self.left.and_then(|left| left.checked_sub(needed));
         self.check_not_exceeded()
     }
 
     /// Fails if something did not fit.
-    pub fn check_not_exceeded(&self) -> Result<(), KvError> {
+    pub(crate) fn check_not_exceeded(&self) -> Result<(), KvError> {
         self.left.map(drop).ok_or(KvError::AnswerTooLarge)
     }
 }

@@ -219,7 +219,7 @@ impl<T> Default for ChunkedList<T> {
 }
 
 impl<T> ChunkedList<T> {
-    pub fn push(&mut self, item: T) {
+    pub(crate) fn push(&mut self, item: T) {
         if self.last.len() == SLICE {
             let next = Vec::with_capacity(SLICE);
             self.full.push(std::mem::replace(&mut self.last, next));
@@ -227,11 +227,11 @@ impl<T> ChunkedList<T> {
         self.last.push(item);
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.full.len() * SLICE + self.last.len()
     }
 
-    pub fn into_items(self) -> impl Iterator<Item = T> {
+    pub(crate) fn into_items(self) -> impl Iterator<Item = T> {
         self.full.into_iter().flatten().chain(self.last)
     }
 
@@ -253,7 +253,7 @@ pub(super) struct CollectedKeys {
 }
 
 impl CollectedKeys {
-    pub fn push(&mut self, kv: KeyValue) {
+    pub(crate) fn push(&mut self, kv: KeyValue) {
         self.bytes += key_value_bytes(&kv);
         self.kvs.push(kv);
     }

@@ -39,7 +39,7 @@ pub fn is_read_only(txn: &TxnRequest) -> bool {
 }
 
 /// Counts the operations of both branches, including nested transactions.
-pub fn count_operations(txn: &TxnRequest) -> usize {
+pub(crate) fn count_operations(txn: &TxnRequest) -> usize {
     let nested = |operation: &RequestOp| match &operation.request {
         Some(Request::RequestTxn(nested)) => 1 + count_operations(nested),
         _ => 1,
@@ -72,7 +72,7 @@ impl<'r> TxnPlan<'r> {
         Ok(plan)
     }
 
-    pub async fn choose_branch<A: StateAccess>(session: &mut Session<A>, request: &'r TxnRequest) -> Self {
+    pub(crate) async fn choose_branch<A: StateAccess>(session: &mut Session<A>, request: &'r TxnRequest) -> Self {
         let succeeded = session.conditions_hold(request).await;
         let operations = if succeeded { &request.success } else { &request.failure };
         let mut steps = Vec::with_capacity(operations.len());
@@ -119,7 +119,7 @@ impl<'r> TxnPlan<'r> {
     }
 
     /// Takes room for the response, as estimated from the state before the transaction.
-    pub fn reserve_response_budget<'a, A: StateAccess>(
+    pub(crate) fn reserve_response_budget<'a, A: StateAccess>(
         &'a self,
         session: &'a mut Session<A>,
         room: &'a mut ResponseBudget,
@@ -231,7 +231,7 @@ pub(super) struct Transaction<A> {
 }
 
 impl<A: StateAccessMut> Transaction<A> {
-    pub fn begin(access: A) -> Self {
+    pub(crate) fn begin(access: A) -> Self {
         Self {
             session: Session::new(access),
             changes: 0,
@@ -245,7 +245,7 @@ impl<A: StateAccessMut> Transaction<A> {
     }
 
     /// Makes the changes visible, together with those of `also`.
-    pub fn commit<R>(&mut self, also: impl FnOnce(&mut Kv) -> R) -> R {
+    pub(crate) fn commit<R>(&mut self, also: impl FnOnce(&mut Kv) -> R) -> R {
         let revision = self.current_revision();
         self.session.access.write(|kv| {
             kv.revision = revision;
@@ -254,7 +254,7 @@ impl<A: StateAccessMut> Transaction<A> {
     }
 
     /// Applies a transaction. Fails if the response is too large, but the changes remain.
-    pub async fn apply_txn(mut self, request: &TxnRequest) -> Result<TxnResponse, KvError> {
+    pub(crate) async fn apply_txn(mut self, request: &TxnRequest) -> Result<TxnResponse, KvError> {
         let plan = TxnPlan::new(&mut self.session, request).await?;
         let response = TxnResponse {
             responses: self.execute_steps(&plan).await,
@@ -271,7 +271,7 @@ impl<A: StateAccessMut> Transaction<A> {
     }
 
     /// Applies a delete that is not part of a transaction.
-    pub async fn apply_standalone_delete(mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
+    pub(crate) async fn apply_standalone_delete(mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
         let response = self.delete_range(request).await;
         self.commit(|_| ());
         response
@@ -344,7 +344,7 @@ impl<A: StateAccessMut> Transaction<A> {
     }
 
     /// Deletes an existing key.
-    pub async fn delete(&mut self, key: &[u8]) {
+    pub(crate) async fn delete(&mut self, key: &[u8]) {
         let version = Version::tombstone(self.session.view.revision + 1, self.changes);
         self.session.access.write(|kv| kv.record_version(key, version));
         self.changes += 1;

@@ -28,14 +28,14 @@ pub(super) struct OpenViews {
 
 impl OpenViews {
     /// Records that a compaction moves on from revision `compacted`.
-    pub fn record_compaction(&mut self, compacted: i64) {
+    pub(crate) fn record_compaction(&mut self, compacted: i64) {
         if Arc::strong_count(&self.current) > 1 {
             self.earlier.push_back((compacted, std::mem::take(&mut self.current)));
         }
     }
 
     /// Returns the oldest revision that a view from before the last compaction may still read.
-    pub fn oldest_pinned_revision(&mut self) -> Option<i64> {
+    pub(crate) fn oldest_pinned_revision(&mut self) -> Option<i64> {
         self.earlier.retain(|(_, pin)| Arc::strong_count(pin) > 1);
         self.earlier.front().map(|(compacted, _)| *compacted)
     }

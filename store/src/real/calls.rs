@@ -268,6 +268,8 @@ async fn write_messages(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use futures_util::FutureExt as _;
     use futures_util::future::join_all;
     use proptest::prelude::*;
@@ -312,12 +314,12 @@ mod tests {
         let failed = connection.call(call(9, 1, "other", 0)).await;
         assert_eq!(failed, Ok(Err(CallError::TimedOut("other".to_owned()))));
         let misdirected = connection.call(call(10, 2, "repeat", 0)).await;
-        assert!(matches!(misdirected, Ok(Err(CallError::Refused(_)))));
+        assert_matches!(misdirected, Ok(Err(CallError::Refused(_))));
 
         server.abort();
-        assert!(matches!(hanging.await, Err(CallError::TimedOut(_))), "it was sent");
+        assert_matches!(hanging.await, Err(CallError::TimedOut(_)), "it was sent");
         let late = connection.call(call(11, 1, "repeat", 0)).await;
-        assert!(matches!(late, Err(CallError::Refused(_))), "it was not sent");
+        assert_matches!(late, Err(CallError::Refused(_)), "it was not sent");
     }
 
     #[tokio::test]

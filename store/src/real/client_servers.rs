@@ -4,7 +4,6 @@
 //! wait for those settings, whereas HTTP clients send their request at once. So a starting member says nothing on a
 //! connection until that has a request. Probes get their response, and gRPC clients use the other members.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,12 +33,12 @@ pub(super) struct ClientServers {
     is_ready: Arc<SetOnce<()>>,
     stopping: StopSignal,
     /// Each server of the API holds a sender until its connections are closed. Nothing is ever sent.
-    running: Option<mpsc::Sender<Infallible>>,
-    ended: mpsc::Receiver<Infallible>,
+    running: Option<mpsc::Sender<!>>,
+    ended: mpsc::Receiver<!>,
 }
 
 impl ClientServers {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let (running, ended) = mpsc::channel(1);
         Self {
             is_ready: Arc::default(),
@@ -49,12 +48,12 @@ impl ClientServers {
         }
     }
 
-    pub fn stop_signal(&self) -> StopSignal {
+    pub(crate) fn stop_signal(&self) -> StopSignal {
         self.stopping.clone()
     }
 
     /// Starts a server on each listener. Returns its service, and whether it uses TLS.
-    pub fn serve(
+    pub(crate) fn serve(
         &self,
         listeners: Vec<(Listener, Option<Acceptor>)>,
         kind: ListenerKind,
@@ -71,7 +70,7 @@ impl ClientServers {
             let connections = accept_connections(listener, Side::Client, acceptor)
                 .map(move |Ok(connection)| hold_until_ready(connection, Arc::clone(&is_ready)))
                 .buffer_unordered(usize::MAX)
-                .filter_map(|connection| std::future::ready(connection.map(Ok::<_, Infallible>)));
+                .filter_map(|connection| std::future::ready(connection.map(Ok::<_, !>)));
 
             let server = Server::builder()
                 .accept_http1(true)
@@ -96,13 +95,13 @@ impl ClientServers {
     }
 
     /// Completes the handshakes of gRPC clients, from now on.
-    pub fn announce_readiness(&self) {
+    pub(crate) fn announce_readiness(&self) {
         // Announcing it again changes nothing.
         let _ = self.is_ready.set(());
     }
 
     /// Closes the listeners of the API, sends GOAWAY, and waits for the requests in flight.
-    pub async fn drain(mut self, within: Duration) {
+    pub(crate) async fn drain(mut self, within: Duration) {
         self.stopping.raise();
         self.running = None;
         if tokio::time::timeout(within, self.ended.recv()).await.is_err() {

@@ -3,7 +3,6 @@
 //! Source: etcd's documentation, "Maintenance"; `server/etcdserver/api/v3compactor/`.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use tribunal_proto::etcdserverpb::CompactionRequest;
@@ -61,7 +60,7 @@ pub(super) async fn run_auto_compaction<C: Consensus>(
     consensus: C,
     retention: Retention,
     now: impl Fn() -> Duration,
-) -> Infallible {
+) -> ! {
     let period = match retention {
         Retention::Time(kept) => (kept / LOOKS).max(Duration::from_millis(100)),
         Retention::Revisions(_) => COUNT_PERIOD,

@@ -2,7 +2,6 @@
 //!
 //! Joining a cluster or replaying a log can take any time, and a liveness probe must not restart the member meanwhile.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -28,25 +27,24 @@ pub(super) struct DeferredService {
 }
 
 impl DeferredService {
-    pub fn new(stopping: StopSignal) -> Self {
+    pub(crate) fn new(stopping: StopSignal) -> Self {
         Self {
             service: Arc::default(),
             stopping,
         }
     }
 
-    pub fn provide(self, service: ListenerService) {
+    pub(crate) fn provide(self, service: ListenerService) {
         assert!(self.service.set(service).is_ok(), "a listener has only one service");
     }
 }
 
 impl Service<Request> for DeferredService {
     type Response = Response<Body>;
-    type Error = Infallible;
-    type Future =
-        Either<<ListenerService as Service<Request>>::Future, BoxFuture<'static, Result<Response<Body>, Infallible>>>;
+    type Error = !;
+    type Future = Either<<ListenerService as Service<Request>>::Future, BoxFuture<'static, Result<Response<Body>, !>>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

@@ -25,7 +25,7 @@ pub(super) struct Budget(Vec<Arc<Semaphore>>);
 
 impl Budgets {
     /// Raises the soft limit on open files to the hard limit, as etcd does, and divides it.
-    pub fn from_process_limit() -> Self {
+    pub(crate) fn from_process_limit() -> Self {
         let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap_or((LIMIT_DEFAULT, LIMIT_DEFAULT));
         let limit = match setrlimit(Resource::RLIMIT_NOFILE, hard, hard) {
             Ok(()) => hard,
@@ -55,12 +55,12 @@ impl Budgets {
 
 impl Budget {
     /// Returns a budget that never runs out.
-    pub fn unlimited() -> Self {
+    pub(crate) fn unlimited() -> Self {
         Self(vec![Arc::new(Semaphore::new(Semaphore::MAX_PERMITS))])
     }
 
     /// Takes a descriptor until the permit is dropped, or returns `None` if there is none left.
-    pub fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
         self.0.iter().find_map(|pool| Arc::clone(pool).try_acquire_owned().ok())
     }
 }

@@ -37,7 +37,7 @@ pub(super) enum SigningMethod {
 
 impl SigningMethod {
     /// Returns the implementation, or `None` if ring has none.
-    pub fn from_algorithm(algorithm: Algorithm) -> Option<Self> {
+    pub(crate) fn from_algorithm(algorithm: Algorithm) -> Option<Self> {
         use SignatureScheme as Scheme;
         Some(match algorithm {
             Algorithm::HS256 => Self::Shared(hmac::HMAC_SHA256),

@@ -41,7 +41,7 @@ enum BoundListener {
 }
 
 /// An accepted socket.
-pub struct Socket {
+pub(crate) struct Socket {
     stream: Stream,
     /// The client's address; the loopback address for a Unix socket.
     pub(super) from: SocketAddr,
@@ -55,7 +55,7 @@ enum Stream {
 
 impl Listener {
     /// Listens on an `http`, `https`, `unix` or `unixs` URL.
-    pub async fn bind(url: &str, budget: Budget) -> Result<Self, NodeError> {
+    pub(crate) async fn bind(url: &str, budget: Budget) -> Result<Self, NodeError> {
         let (address, bound) = match socket_path(url) {
             Some(path) => (path.to_owned(), bind_unix(Path::new(path))),
             None => {
@@ -72,7 +72,7 @@ impl Listener {
     }
 
     /// Wraps a listener, without a limit on its connections.
-    pub fn unlimited(listener: TcpListener) -> Self {
+    pub(crate) fn unlimited(listener: TcpListener) -> Self {
         Self::new(BoundListener::Tcp(listener), Budget::unlimited())
     }
 
@@ -85,7 +85,7 @@ impl Listener {
     }
 
     /// Accepts the next connection, despite temporary errors of the system.
-    pub async fn accept(&mut self) -> Socket {
+    pub(crate) async fn accept(&mut self) -> Socket {
         loop {
             let (stream, from) = match self.socket.accept().await {
                 Ok(accepted) => accepted,
@@ -234,6 +234,7 @@ impl AsyncWrite for Socket {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -25,7 +25,7 @@ pub(super) struct DiskMetrics {
 }
 
 impl DiskMetrics {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let histogram = |name, help| Histogram::with_opts(exponential_histogram(name, help, 0.001, 14)).expect(VALID);
         Self {
             log: histogram(
@@ -40,7 +40,7 @@ impl DiskMetrics {
     }
 
     /// Returns the histogram for the syncs of a file, if it has one.
-    pub fn histogram_for_file(&self, path: &str) -> Option<Histogram> {
+    pub(crate) fn histogram_for_file(&self, path: &str) -> Option<Histogram> {
         match path.split_once('/')?.0 {
             wal::FOLDER => Some(self.log.clone()),
             wal::snapshot::FOLDER => Some(self.snapshot.clone()),
@@ -48,7 +48,7 @@ impl DiskMetrics {
         }
     }
 
-    pub fn collect(&self) -> Vec<MetricFamily> {
+    pub(crate) fn collect(&self) -> Vec<MetricFamily> {
         collect_all(&[&self.log, &self.snapshot])
     }
 }
@@ -73,7 +73,7 @@ pub(super) struct PeerMetrics {
 }
 
 impl NetworkMetrics {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let counters = |name, help, label| IntCounterVec::new(Opts::new(name, help), &[label]).expect(VALID);
         let round_trip = exponential_histogram(
             "etcd_network_peer_round_trip_time_seconds",
@@ -106,7 +106,7 @@ impl NetworkMetrics {
         }
     }
 
-    pub fn peer_metrics(&self, own: MemberId, peer: MemberId) -> PeerMetrics {
+    pub(crate) fn peer_metrics(&self, own: MemberId, peer: MemberId) -> PeerMetrics {
         let [own, peer] = [own, peer].map(|member| format!("{:x}", member.0));
         PeerMetrics {
             sent_bytes: self.sent_bytes.with_label_values(&[&peer]),
@@ -118,12 +118,12 @@ impl NetworkMetrics {
     }
 
     /// Stops reporting whether a removed member is reachable.
-    pub fn remove_peer(&self, own: MemberId, peer: MemberId) {
+    pub(crate) fn remove_peer(&self, own: MemberId, peer: MemberId) {
         let labels = [own, peer].map(|member| format!("{:x}", member.0));
         let _ = self.active.remove_label_values(&labels);
     }
 
-    pub fn collect(&self) -> Vec<MetricFamily> {
+    pub(crate) fn collect(&self) -> Vec<MetricFamily> {
         collect_all(&[
             &self.sent_bytes,
             &self.received_bytes,

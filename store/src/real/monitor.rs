@@ -1,6 +1,5 @@
 //! Logs when a member loses or regains contact with a quorum, and when the others have an outdated address for it.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use tribunal_env::Env as _;
@@ -16,7 +15,7 @@ const PERIOD_MIN: Duration = Duration::from_millis(100);
 const PEER_URLS_PERIOD: Duration = Duration::from_secs(2);
 
 /// Checks once per `period` how many voters this member can reach. Never returns.
-pub(super) async fn report_quorum(node: &Node<RealEnv>, env: &RealEnv, period: Duration) -> Infallible {
+pub(super) async fn report_quorum(node: &Node<RealEnv>, env: &RealEnv, period: Duration) -> ! {
     // `None` until the first quorum, because the members of a cluster start one after another.
     let mut had_quorum = None;
     loop {
@@ -43,7 +42,7 @@ pub(super) async fn report_quorum(node: &Node<RealEnv>, env: &RealEnv, period: D
 }
 
 /// Warns when the cluster knows this member under other peer URLs than its flags give. Never returns.
-pub(super) async fn report_peer_urls(node: &Node<RealEnv>, config: &NodeConfig) -> Infallible {
+pub(super) async fn report_peer_urls(node: &Node<RealEnv>, config: &NodeConfig) -> ! {
     let mut checked = Vec::new();
     loop {
         tokio::time::sleep(PEER_URLS_PERIOD).await;

@@ -1,7 +1,6 @@
 //! Runs a member from start to end.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::fs::{self, File, TryLockError};
 use std::future::Future;
 use std::io;
@@ -238,7 +237,7 @@ async fn report_readiness(
     node: &Node<RealEnv>,
     clients: &ClientServers,
     notifies_systemd: bool,
-) -> Infallible {
+) -> ! {
     let mut reported = None;
     while tokio::time::timeout(REPORT_WAIT_AFTER, node.begun()).await.is_err() {
         let waits = node.waits_for();
@@ -519,6 +518,8 @@ fn is_secure(url: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -527,7 +528,7 @@ mod tests {
         let locks = lock_data_dir(folder.path()).expect("nobody uses it");
         for _ in 0..2 {
             let refused = lock_data_dir(folder.path()).expect_err("somebody uses it");
-            assert!(matches!(refused, NodeError::DataDirLocked { .. }), "{refused}");
+            assert_matches!(refused, NodeError::DataDirLocked { .. }, "{refused}");
             let _ = fs::remove_file(folder.path().join("lock"));
         }
         drop(locks);

@@ -1,6 +1,5 @@
 //! The server for other members: passes calls and streams to an implementation of [`CallHandler`].
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,7 +87,7 @@ pub(super) async fn serve_peers_with(
     let grpc_connections = accept_connections(listener, Side::Peer, acceptor)
         .map(move |Ok(connection)| divert_short_calls(connection, own, Arc::clone(&handler)))
         .buffer_unordered(SILENT_CONNECTIONS_MAX)
-        .filter_map(|connection| std::future::ready(connection.map(Ok::<_, Infallible>)));
+        .filter_map(|connection| std::future::ready(connection.map(Ok::<_, !>)));
     let service = PeerServer::new(PeerService { own, answers })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(usize::MAX);

@@ -42,7 +42,7 @@ const SESSION_TTL: i64 = 60;
 
 /// etcd's services `Lock` and `Election`.
 #[derive(Clone, Debug)]
-pub struct ClaimService<C> {
+pub(crate) struct ClaimService<C> {
     consensus: C,
     kv: KvService<C>,
 }
@@ -63,7 +63,7 @@ struct ClaimKey {
 
 impl<C: Consensus> ClaimService<C> {
     /// Creates the services of one member.
-    pub fn new(consensus: C) -> Self {
+    pub(crate) fn new(consensus: C) -> Self {
         Self {
             kv: KvService::new(consensus.clone()),
             consensus,
@@ -74,7 +74,7 @@ impl<C: Consensus> ClaimService<C> {
     ///
     /// # Errors
     /// The lease does not exist, or has ended meanwhile; see also [`Consensus::propose`].
-    pub async fn lock(&self, context: Context, request: LockRequest) -> Result<LockResponse, ApiError> {
+    pub(crate) async fn lock(&self, context: Context, request: LockRequest) -> Result<LockResponse, ApiError> {
         let (claim, header) = self
             .acquire_claim(context.caller, request.name, request.lease, Bytes::new())
             .await?;
@@ -85,7 +85,7 @@ impl<C: Consensus> ClaimService<C> {
     ///
     /// # Errors
     /// See [`Consensus::propose`].
-    pub async fn unlock(&self, context: Context, request: UnlockRequest) -> Result<UnlockResponse, ApiError> {
+    pub(crate) async fn unlock(&self, context: Context, request: UnlockRequest) -> Result<UnlockResponse, ApiError> {
         let request = DeleteRangeRequest {
             key: request.key,
             ..DeleteRangeRequest::default()
@@ -98,7 +98,11 @@ impl<C: Consensus> ClaimService<C> {
     ///
     /// # Errors
     /// The lease does not exist, or has ended meanwhile; see also [`Consensus::propose`].
-    pub async fn campaign(&self, context: Context, request: CampaignRequest) -> Result<CampaignResponse, ApiError> {
+    pub(crate) async fn campaign(
+        &self,
+        context: Context,
+        request: CampaignRequest,
+    ) -> Result<CampaignResponse, ApiError> {
         let name = request.name.clone();
         let (claim, header) = self
             .acquire_claim(context.caller, name, request.lease, request.value)
@@ -119,7 +123,11 @@ impl<C: Consensus> ClaimService<C> {
     ///
     /// # Errors
     /// The caller does not lead any more; see also [`Consensus::propose`].
-    pub async fn proclaim(&self, context: Context, request: ProclaimRequest) -> Result<ProclaimResponse, ApiError> {
+    pub(crate) async fn proclaim(
+        &self,
+        context: Context,
+        request: ProclaimRequest,
+    ) -> Result<ProclaimResponse, ApiError> {
         let leader = request.leader.ok_or_else(missing_leader_error)?;
         let response = self
             .execute_if_key_owned(context, &leader, put_op(&leader, request.value))
@@ -136,7 +144,7 @@ impl<C: Consensus> ClaimService<C> {
     ///
     /// # Errors
     /// See [`Consensus::propose`].
-    pub async fn resign(&self, context: Context, request: ResignRequest) -> Result<ResignResponse, ApiError> {
+    pub(crate) async fn resign(&self, context: Context, request: ResignRequest) -> Result<ResignResponse, ApiError> {
         let leader = request.leader.ok_or_else(missing_leader_error)?;
         let response = self
             .execute_if_key_owned(context, &leader, delete_op(&leader.key))
@@ -150,7 +158,7 @@ impl<C: Consensus> ClaimService<C> {
     ///
     /// # Errors
     /// There is no leader; there is no response in time.
-    pub async fn leader(&self, context: Context, request: LeaderRequest) -> Result<LeaderResponse, ApiError> {
+    pub(crate) async fn leader(&self, context: Context, request: LeaderRequest) -> Result<LeaderResponse, ApiError> {
         let response = self
             .kv
             .range(context, oldest_key_request(&key_prefix(&request.name), 0))
@@ -164,7 +172,7 @@ impl<C: Consensus> ClaimService<C> {
     }
 
     /// Returns the leader's values from the current one on; one that is replaced at once may be missing.
-    pub fn observe(
+    pub(crate) fn observe(
         self,
         caller: Caller,
         request: &LeaderRequest,

@@ -54,7 +54,11 @@ impl<C: Consensus> LeaseService<C> {
     ///
     /// # Errors
     /// The lease does not exist; see also [`Consensus::propose`].
-    pub async fn revoke(&self, context: Context, request: LeaseRevokeRequest) -> Result<LeaseRevokeResponse, ApiError> {
+    pub(crate) async fn revoke(
+        &self,
+        context: Context,
+        request: LeaseRevokeRequest,
+    ) -> Result<LeaseRevokeResponse, ApiError> {
         match self.propose(context, command::Request::LeaseRevoke(request)).await? {
             Response::LeaseRevoke(mut response) => {
                 header::fill_member_fields(&self.consensus, &mut response.header);
@@ -68,7 +72,7 @@ impl<C: Consensus> LeaseService<C> {
     ///
     /// # Errors
     /// No leader could renew the lease in time.
-    pub async fn keep_alive(
+    pub(crate) async fn keep_alive(
         &self,
         context: Context,
         request: LeaseKeepAliveRequest,

@@ -33,7 +33,7 @@ struct RangeCursor<C> {
 ///
 /// # Errors
 /// Those of a range; sorting and filters by revision are not supported.
-pub fn range_stream<C: Consensus>(
+pub(crate) fn range_stream<C: Consensus>(
     service: KvService<C>,
     context: Context,
     mut request: RangeRequest,

@@ -15,14 +15,14 @@ use super::error::ApiError;
 use crate::kv;
 
 /// Maximum size in bytes of a request that changes something: etcd's default.
-pub const REQUEST_BYTES_MAX: usize = 3 << 19;
+pub(crate) const REQUEST_BYTES_MAX: usize = 3 << 19;
 
 /// Maximum number of compares, and of operations in a branch of a transaction: etcd's default.
-pub const TXN_OPERATIONS_MAX: usize = 128;
+pub(crate) const TXN_OPERATIONS_MAX: usize = 128;
 
 /// Maximum number of operations in a transaction, including nested ones. Without nesting there are at most twice
 /// [`TXN_OPERATIONS_MAX`].
-pub const TXN_OPERATIONS_TOTAL_MAX: usize = 16_384;
+pub(crate) const TXN_OPERATIONS_TOTAL_MAX: usize = 16_384;
 
 /// Maximum nesting depth of transactions. Messages are decoded to a depth of 100, and the response of a transaction
 /// needs two levels for each nested one, and a few around them.

@@ -22,9 +22,9 @@ pub const MAGIC: [u8; 8] = *b"TRIBWAL\x01";
 /// Length of a segment's head in bytes.
 pub const SEGMENT_HEAD_BYTES: usize = 32;
 /// Length of a batch's head in bytes.
-pub const BATCH_HEAD_BYTES: usize = 24;
+pub(crate) const BATCH_HEAD_BYTES: usize = 24;
 /// Length of a batch's end mark in bytes.
-pub const BATCH_END_BYTES: usize = 1;
+pub(crate) const BATCH_END_BYTES: usize = 1;
 
 const BATCH_MAGIC: [u8; 4] = *b"WbAt";
 const HEAD_MARK: [u8; 4] = [0xff; 4];
@@ -33,7 +33,7 @@ const END_MARK: u8 = 0xff;
 const SECTOR_BYTES: usize = 512;
 
 /// Encodes the head of a segment.
-pub fn segment_head(segment: u64, first_batch: u64) -> [u8; SEGMENT_HEAD_BYTES] {
+pub(crate) fn segment_head(segment: u64, first_batch: u64) -> [u8; SEGMENT_HEAD_BYTES] {
     let mut head = [0; SEGMENT_HEAD_BYTES];
     head[..8].copy_from_slice(&MAGIC);
     head[8..16].copy_from_slice(&segment.to_le_bytes());
@@ -45,7 +45,7 @@ pub fn segment_head(segment: u64, first_batch: u64) -> [u8; SEGMENT_HEAD_BYTES] 
 
 /// The result of reading a segment's head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Head {
+pub(crate) enum Head {
     /// The head is valid.
     Valid {
         /// Number of the segment.
@@ -60,7 +60,7 @@ pub enum Head {
 }
 
 /// Decodes the head of a segment.
-pub fn read_segment_head(bytes: &[u8]) -> Head {
+pub(crate) fn read_segment_head(bytes: &[u8]) -> Head {
     let Some(head) = bytes.first_chunk::<SEGMENT_HEAD_BYTES>() else {
         return Head::Invalid;
     };
@@ -78,14 +78,14 @@ pub fn read_segment_head(bytes: &[u8]) -> Head {
 }
 
 /// Starts a batch in `out`; returns the offset that [`end_batch`] needs.
-pub fn begin_batch(out: &mut Vec<u8>) -> usize {
+pub(crate) fn begin_batch(out: &mut Vec<u8>) -> usize {
     let start = out.len();
     out.extend_from_slice(&[0; BATCH_HEAD_BYTES]);
     start
 }
 
 /// Ends the batch that [`begin_batch`] started at `start`.
-pub fn end_batch(out: &mut Vec<u8>, start: usize, number: u64) {
+pub(crate) fn end_batch(out: &mut Vec<u8>, start: usize, number: u64) {
     out.push(END_MARK);
     let length = out.len() - start - BATCH_HEAD_BYTES;
     let length = u32::try_from(length).unwrap_or_else(|_| panic!("a batch of {length} bytes"));
@@ -116,7 +116,7 @@ pub struct Scan {
 
 impl Scan {
     /// Returns the checksum of a batch, or `None` if the segment does not hold it.
-    pub fn mark(&self, bytes: &[u8], batch: u64) -> Option<u32> {
+    pub(crate) fn mark(&self, bytes: &[u8], batch: u64) -> Option<u32> {
         let first = self.next_batch.checked_sub(self.starts.len() as u64)?;
         let index = usize::try_from(batch.checked_sub(first)?).ok()?;
         let start = *self.starts.get(index)?;
@@ -148,14 +148,14 @@ pub fn scan(bytes: &[u8], first_batch: u64, last: bool) -> Result<Scan, Damage> 
 
 /// Like [`scan`], but treats damage and everything after it as a torn write. Recovery does that only with the planted
 /// defect `recovery-stops-at-corruption`.
-pub fn scan_up_to_damage(bytes: &[u8], first_batch: u64) -> Scan {
+pub(crate) fn scan_up_to_damage(bytes: &[u8], first_batch: u64) -> Scan {
     let (mut scan, damage) = scan_batches(bytes, first_batch, true);
     scan.torn |= damage.is_some();
     scan
 }
 
 /// Planted defect `torn-record-accepted`: accepts the readable part of the torn batch, whatever its checksums say.
-pub fn accept_torn(bytes: &[u8], scan: &mut Scan) {
+pub(crate) fn accept_torn(bytes: &[u8], scan: &mut Scan) {
     let Some((_, length)) = batch_at(bytes, scan.end) else {
         return;
     };

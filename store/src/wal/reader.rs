@@ -18,7 +18,12 @@ pub(crate) struct EntryReader {
 
 impl EntryReader {
     /// Returns the payload of an entry that was written and not purged.
-    pub async fn read_payload<E: Env>(&mut self, env: &E, wal: &Wal<E>, position: Position) -> Result<Bytes, WalError> {
+    pub(crate) async fn read_payload<E: Env>(
+        &mut self,
+        env: &E,
+        wal: &Wal<E>,
+        position: Position,
+    ) -> Result<Bytes, WalError> {
         let mut segments = wal.segments_reaching(position.index).into_iter();
         loop {
             // After a truncation, several records have the same index. The hash chain tells them apart.

@@ -10,7 +10,7 @@ use tribunal_history::{LogIndex, MemberId, Term};
 use super::Chain;
 
 /// Length of a record's part before its kind, in bytes.
-pub const PREFIX_BYTES: usize = 8;
+pub(crate) const PREFIX_BYTES: usize = 8;
 
 /// Length of a position in bytes: index, term, chain.
 const POSITION_BYTES: usize = 8 + 8 + 16;
@@ -26,7 +26,7 @@ pub struct Entry {
 
 impl Entry {
     /// Returns the length of the entry's record in bytes.
-    pub fn record_bytes(&self) -> usize {
+    pub(crate) fn record_bytes(&self) -> usize {
         PREFIX_BYTES + 1 + POSITION_BYTES + self.payload.len()
     }
 }
@@ -123,7 +123,7 @@ impl Record {
     }
 
     /// Like [`Record::decode`], but ignores the checksum; for the planted defect `torn-record-accepted`.
-    pub fn decode_unchecked(bytes: &[u8]) -> Result<(Self, usize), &'static str> {
+    pub(crate) fn decode_unchecked(bytes: &[u8]) -> Result<(Self, usize), &'static str> {
         let (body, _) = Self::body_at(bytes)?;
         let record = Self::decode_body(body).ok_or("a record has an unknown form")?;
         Ok((record, PREFIX_BYTES + body.len()))

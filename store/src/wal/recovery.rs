@@ -407,7 +407,7 @@ async fn segment_numbers<D: Disk>(disk: &D) -> Result<Vec<u64>, WalError> {
 }
 
 /// Returns the number of the segment with this file name.
-pub fn segment_number(name: &str) -> Option<u64> {
+pub(crate) fn segment_number(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(".wal").filter(|digits| digits.len() == 16)?;
     let number = u64::from_str_radix(digits, 16).ok()?;
     (format!("{number:016x}") == digits).then_some(number)

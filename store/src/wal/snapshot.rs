@@ -31,7 +31,7 @@ const FRAME_HEAD_BYTES: u64 = 8;
 const HASH_BYTES: u64 = 16;
 
 /// Prefix of temporary file names.
-pub const UNFINISHED: &str = "unfinished-";
+pub(crate) const UNFINISHED: &str = "unfinished-";
 
 /// Maximum length of a frame: the owner's chunks are far smaller, so a longer frame has a damaged length.
 const FRAME_BYTES_MAX: u32 = 1 << 30;
@@ -47,7 +47,7 @@ const SYNC_BYTES: u64 = 4 << 20;
 const RESERVED_BYTES: u64 = 16 << 20;
 
 /// Identifies the content of a snapshot: the hash at its end.
-pub type ContentId = u128;
+pub(crate) type ContentId = u128;
 
 /// A whole snapshot, open for reading. It stays readable while this value lives, even after a newer one replaced it.
 pub struct StoredSnapshot<E: Env> {
@@ -217,7 +217,7 @@ impl<E: Env> SnapshotStore<E> {
     }
 
     /// Removes a snapshot that is not to be kept; does nothing if it was kept after all.
-    pub async fn discard(&self, name: &str) -> Result<(), WalError> {
+    pub(crate) async fn discard(&self, name: &str) -> Result<(), WalError> {
         if name.ends_with(".snap") {
             return Ok(());
         }
@@ -310,12 +310,12 @@ pub struct SnapshotWriter<E: Env> {
 
 impl<E: Env> SnapshotWriter<E> {
     /// Name of the file.
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         self.incoming.name()
     }
 
     /// Adds the next chunk.
-    pub async fn add(&mut self, chunk: &[u8]) -> Result<(), WalError> {
+    pub(crate) async fn add(&mut self, chunk: &[u8]) -> Result<(), WalError> {
         put_frame(&mut self.unwritten, chunk);
         self.hash.update(&self.unwritten);
         self.incoming.write(self.unwritten.split().freeze()).await?;
@@ -346,12 +346,12 @@ pub struct SnapshotReceiver<E: Env> {
 
 impl<E: Env> SnapshotReceiver<E> {
     /// Bytes received so far.
-    pub fn length(&self) -> u64 {
+    pub(crate) fn length(&self) -> u64 {
         self.length
     }
 
     /// Name of the file.
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
@@ -412,14 +412,14 @@ impl<E: Env> Clone for StoredSnapshot<E> {
 }
 
 /// Returns index and term of the last entry in the snapshot with this file name, or `None` for any other file.
-pub fn entry_of(name: &str) -> Option<(LogIndex, Term)> {
+pub(crate) fn entry_of(name: &str) -> Option<(LogIndex, Term)> {
     let [index, term, _] = parse_file_name(name)?;
     Some((LogIndex(index), Term(term)))
 }
 
 /// Returns the batch of the log that was durable when the snapshot with this name was kept; 0 if an earlier version
 /// named it.
-pub fn batch_of(name: &str) -> u64 {
+pub(crate) fn batch_of(name: &str) -> u64 {
     parse_file_name(name).map_or(0, |[_, _, batch]| batch)
 }
 

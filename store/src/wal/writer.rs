@@ -214,7 +214,7 @@ impl<E: Env> Wal<E> {
     }
 
     /// Number of the watermark's note at this start; 0 without a watermark.
-    pub fn start_note(&self) -> u64 {
+    pub(crate) fn start_note(&self) -> u64 {
         self.start_note
     }
 

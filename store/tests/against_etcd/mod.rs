@@ -361,7 +361,7 @@ where
 
 /// A state machine whose commands are committed at once.
 #[derive(Clone, Default)]
-pub struct Single(Arc<Mutex<Kv>>, Arc<Notify>);
+pub(crate) struct Single(Arc<Mutex<Kv>>, Arc<Notify>);
 
 impl Consensus for Single {
     async fn propose(&self, _: Context, command: Command) -> Result<Applied, ApiError> {
@@ -425,7 +425,7 @@ impl Consensus for Single {
 }
 
 /// An etcd of one member, killed when dropped.
-pub struct Etcd {
+pub(crate) struct Etcd {
     child: Child,
     command: Program,
     client_url: String,
@@ -436,7 +436,7 @@ pub struct Etcd {
 
 impl Etcd {
     /// Starts the etcd that `TRIBUNAL_ETCD` names, or the one in `PATH`.
-    pub fn start() -> Option<Self> {
+    pub(crate) fn start() -> Option<Self> {
         Self::start_with(&[])
     }
 
@@ -454,7 +454,7 @@ impl Etcd {
     }
 
     /// Starts a release from the cache that `.ci/run` and `tribunal run --system etcd:VERSION` fill.
-    pub fn start_release(version: &str) -> Option<Self> {
+    pub(crate) fn start_release(version: &str) -> Option<Self> {
         Self::start_program(format!("{}/etcd", release_directory(version)), &[])
     }
 
@@ -497,7 +497,7 @@ impl Etcd {
         }
     }
 
-    pub fn is_before(&self, version: &[u32]) -> bool {
+    pub(crate) fn is_before(&self, version: &[u32]) -> bool {
         self.version[..] < *version
     }
 
@@ -513,7 +513,7 @@ impl Etcd {
         answer
     }
 
-    pub async fn connect(&self) -> Channel {
+    pub(crate) async fn connect(&self) -> Channel {
         let endpoint = Endpoint::from_shared(self.client_url.clone()).expect("a URL");
         // Events that are not read yet come in short frames, which a connection bears in proportion to its window.
         let endpoint = endpoint.initial_connection_window_size(16 << 20);
@@ -582,7 +582,7 @@ fn log_of(folder: &Path) -> String {
 }
 
 /// Returns a URL at which nobody listens. Each has an address of its own, so that no other test gets the same port.
-pub fn free_url() -> String {
+pub(crate) fn free_url() -> String {
     static GIVEN: AtomicU8 = AtomicU8::new(0);
     let address = Ipv4Addr::new(127, 0, 9, 1 + GIVEN.fetch_add(1, Ordering::Relaxed));
     let listener = TcpListener::bind((address, 0)).expect("a port");

@@ -31,16 +31,16 @@ use tribunal_store::wal;
 
 use crate::support::{MemoryDisk, NoPeers};
 
-pub const TOKEN: &str = "t";
+pub(crate) const TOKEN: &str = "t";
 
 /// An election timeout that is longer than any test.
-pub const NEVER: Duration = Duration::from_secs(600);
+pub(crate) const NEVER: Duration = Duration::from_secs(600);
 
 /// Runs a test on one thread, with a clock that jumps to the next timer whenever all tasks wait.
 ///
 /// # Panics
 /// If the test takes ten minutes on that clock.
-pub fn in_virtual_time<T>(test: impl Future<Output = T>) -> T {
+pub(crate) fn in_virtual_time<T>(test: impl Future<Output = T>) -> T {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
     let ended = runtime.block_on(async { tokio::time::timeout(NEVER, test).await });
@@ -52,7 +52,7 @@ pub fn in_virtual_time<T>(test: impl Future<Output = T>) -> T {
 ///
 /// # Panics
 /// On any other error, and after a minute.
-pub async fn at_last<T, F: Future<Output = Result<T, ApiError>>>(mut ask: impl FnMut() -> F) -> T {
+pub(crate) async fn at_last<T, F: Future<Output = Result<T, ApiError>>>(mut ask: impl FnMut() -> F) -> T {
     let passing = [
         ApiError::unhealthy(),
         ApiError::no_leader(),
@@ -73,7 +73,7 @@ pub async fn at_last<T, F: Future<Output = Result<T, ApiError>>>(mut ask: impl F
 }
 
 /// Waits until a condition holds.
-pub async fn until(condition: impl Fn() -> bool) {
+pub(crate) async fn until(condition: impl Fn() -> bool) {
     while !condition() {
         TokioRuntime::sleep(Duration::from_millis(10)).await;
     }
@@ -88,7 +88,7 @@ fn peer(name: &str) -> Peer {
 
 /// The fate of calls between one member and all others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cut {
+pub(crate) enum Cut {
     /// Calls are lost: it is unknown whether they were executed.
     Silent,
     /// Calls are refused before they are sent.
@@ -97,7 +97,7 @@ pub enum Cut {
 
 /// The state shared by the members.
 #[derive(Default)]
-pub struct Network {
+pub(crate) struct Network {
     handlers: Mutex<BTreeMap<MemberId, PeerHandler<MemberEnv>>>,
     cuts: Mutex<BTreeMap<MemberId, Cut>>,
     /// Members that report and understand no more than the last version without users.
@@ -127,7 +127,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The environment of one member.
 #[derive(Clone)]
-pub struct MemberEnv {
+pub(crate) struct MemberEnv {
     own: MemberId,
     /// Number of times that the member was killed before this start.
     incarnation: u64,
@@ -137,7 +137,7 @@ pub struct MemberEnv {
 }
 
 #[derive(Clone, Copy)]
-pub struct Began(Instant);
+pub(crate) struct Began(Instant);
 
 impl Clock for Began {
     fn monotonic(&self) -> Duration {
@@ -252,7 +252,7 @@ impl Env for MemberEnv {
 }
 
 /// A cluster of members; three at first.
-pub struct Group {
+pub(crate) struct Group {
     pub nodes: Vec<Node<MemberEnv>>,
     envs: Vec<MemberEnv>,
     identities: Vec<Option<Identity>>,
@@ -264,7 +264,7 @@ pub struct Group {
 
 /// Configuration of the members.
 #[derive(Clone)]
-pub struct Options {
+pub(crate) struct Options {
     pub defects: Defects,
     pub snapshot_count: u64,
     pub entries_kept: u64,
@@ -288,7 +288,7 @@ impl Default for Options {
 
 impl Group {
     /// Starts three members without snapshots.
-    pub async fn start(defects: Defects) -> Self {
+    pub(crate) async fn start(defects: Defects) -> Self {
         let options = Options {
             defects,
             ..Options::default()
@@ -297,7 +297,7 @@ impl Group {
     }
 
     /// Starts `count` members, and waits until all take part.
-    pub async fn with(count: usize, options: Options) -> Self {
+    pub(crate) async fn with(count: usize, options: Options) -> Self {
         let mut group = Self::of(count, options);
         for place in 0..count {
             group.start_next(place).await;
@@ -309,7 +309,7 @@ impl Group {
     }
 
     /// Starts members whose election timeout never passes, however slow the machine is: n1 leads, and stays.
-    pub async fn steady(count: usize, options: Options) -> Self {
+    pub(crate) async fn steady(count: usize, options: Options) -> Self {
         let options = Options {
             election: NEVER,
             ..options
@@ -320,7 +320,7 @@ impl Group {
     }
 
     /// Lets a member stand for election until all follow it.
-    pub async fn elect(&self, place: usize) {
+    pub(crate) async fn elect(&self, place: usize) {
         let leader = Some(self.nodes[place].id());
         let is_elected = || self.nodes.iter().all(|node| node.status().leader == leader);
         let elected = async {
@@ -342,7 +342,7 @@ impl Group {
     }
 
     /// Creates members without starting them; they must be started in order.
-    pub fn of(count: usize, options: Options) -> Self {
+    pub(crate) fn of(count: usize, options: Options) -> Self {
         let peers = (1..=count)
             .map(|number| peer(&format!("n{number}")))
             .collect::<Vec<_>>();
@@ -358,12 +358,12 @@ impl Group {
     }
 
     /// The members of the initial cluster.
-    pub fn peers(&self) -> &[Peer] {
+    pub(crate) fn peers(&self) -> &[Peer] {
         &self.peers
     }
 
     /// Starts the next founder.
-    pub async fn start_next(&mut self, place: usize) {
+    pub(crate) async fn start_next(&mut self, place: usize) {
         assert_eq!(place, self.nodes.len(), "founders are started in their order");
         let peer = self.peers[place].clone();
         let env = self.env(member_id(&peer, TOKEN));
@@ -373,7 +373,7 @@ impl Group {
     }
 
     /// Returns an environment with an empty disk. Directories that are created at different times get different IDs.
-    pub fn blank_env(&self, place: usize) -> MemberEnv {
+    pub(crate) fn blank_env(&self, place: usize) -> MemberEnv {
         self.env(self.envs[place].own)
     }
 
@@ -421,7 +421,7 @@ impl Group {
     }
 
     /// Kills a member, which is unreachable until it is started again. Returns the disk that it leaves.
-    pub async fn kill(&self, place: usize) -> MemoryDisk {
+    pub(crate) async fn kill(&self, place: usize) -> MemoryDisk {
         let own = self.envs[place].own;
         self.cut(own, Cut::Refused);
         lock(&self.network.handlers).remove(&own);
@@ -432,12 +432,12 @@ impl Group {
     }
 
     /// Returns a copy of a running member's disk.
-    pub fn copy_disk(&self, place: usize) -> MemoryDisk {
+    pub(crate) fn copy_disk(&self, place: usize) -> MemoryDisk {
         self.envs[place].disk.left(|_, bytes| Some(bytes))
     }
 
     /// Starts a killed member, on this disk.
-    pub async fn revive(&mut self, place: usize, disk: MemoryDisk) -> Result<(), StartError> {
+    pub(crate) async fn revive(&mut self, place: usize, disk: MemoryDisk) -> Result<(), StartError> {
         self.envs[place].disk = disk;
         self.envs[place].incarnation = self.network.deaths_of(self.envs[place].own);
         let name = self.peers[place].name.clone();
@@ -457,7 +457,7 @@ impl Group {
     }
 
     /// Stops a member and starts it again from the synced data on its disk.
-    pub async fn restart(&mut self, place: usize) {
+    pub(crate) async fn restart(&mut self, place: usize) {
         let own = self.envs[place].own;
         lock(&self.network.handlers).remove(&own);
         // Stopped first: what it acknowledges until then must be on the disk from which it starts.
@@ -470,12 +470,12 @@ impl Group {
     }
 
     /// The peer URLs of a member that joins later.
-    pub fn urls(number: usize) -> Vec<String> {
+    pub(crate) fn urls(number: usize) -> Vec<String> {
         vec![format!("http://n{number}:2380")]
     }
 
     /// Adds a member through one of the others, without starting it.
-    pub async fn add(
+    pub(crate) async fn add(
         &self,
         through: &Node<MemberEnv>,
         number: usize,
@@ -491,7 +491,7 @@ impl Group {
     }
 
     /// Starts a member that was added.
-    pub async fn join(&mut self, number: usize, added: &pb::MemberAddResponse) {
+    pub(crate) async fn join(&mut self, number: usize, added: &pb::MemberAddResponse) {
         let identity = Identity {
             cluster: added.header.as_ref().expect("a header").cluster_id,
             member: MemberId(added.member.as_ref().expect("a member").id),
@@ -508,7 +508,7 @@ impl Group {
     }
 
     /// Removes a member through one of them.
-    pub async fn remove(&self, through: &Node<MemberEnv>, member: MemberId) -> Result<(), ApiError> {
+    pub(crate) async fn remove(&self, through: &Node<MemberEnv>, member: MemberId) -> Result<(), ApiError> {
         let request = pb::MemberRemoveRequest { id: member.0 };
         let removed = ClusterService::new(through.clone())
             .member_remove(Context::default(), request)
@@ -517,7 +517,7 @@ impl Group {
     }
 
     /// Takes a member out of the group, and stops it if it is still running.
-    pub async fn take(&mut self, member: MemberId) -> Node<MemberEnv> {
+    pub(crate) async fn take(&mut self, member: MemberId) -> Node<MemberEnv> {
         let place = self
             .nodes
             .iter()
@@ -530,38 +530,38 @@ impl Group {
     }
 
     /// Returns the number of voters, as known to the leader.
-    pub async fn voters(&self) -> usize {
+    pub(crate) async fn voters(&self) -> usize {
         let leader = self.leader().await;
         leader.members().iter().filter(|member| !member.is_learner).count()
     }
 
     /// Paths of the files on a member's disk.
-    pub fn files(&self, place: usize) -> Vec<String> {
+    pub(crate) fn files(&self, place: usize) -> Vec<String> {
         self.envs[place].disk.paths()
     }
 
     /// Returns the number of offloaded computations since the last call.
-    pub fn take_offloads(&self) -> usize {
+    pub(crate) fn take_offloads(&self) -> usize {
         std::mem::take(&mut lock(&self.network.offloads))
     }
 
     /// Size of all files on a member's disk.
-    pub fn disk_bytes(&self, place: usize) -> usize {
+    pub(crate) fn disk_bytes(&self, place: usize) -> usize {
         self.envs[place].disk.size_bytes()
     }
 
     /// Returns a member's disk.
-    pub fn disk(&self, place: usize) -> &MemoryDisk {
+    pub(crate) fn disk(&self, place: usize) -> &MemoryDisk {
         &self.envs[place].disk
     }
 
     /// Fills a member's disk, so that no file can be created, or frees it again.
-    pub fn fill(&self, place: usize, is_full: bool) {
+    pub(crate) fn fill(&self, place: usize, is_full: bool) {
         self.envs[place].disk.full.store(is_full, Ordering::SeqCst);
     }
 
     /// Waits until a majority agrees on a leader among the members that are not cut off.
-    pub async fn leader(&self) -> Node<MemberEnv> {
+    pub(crate) async fn leader(&self) -> Node<MemberEnv> {
         loop {
             let reached: Vec<_> = self.nodes.iter().filter(|node| !self.is_cut(node.id())).collect();
             for node in &reached {
@@ -575,7 +575,7 @@ impl Group {
     }
 
     /// Makes a member report like the last version without users, or like this one, from its next start on.
-    pub fn set_old(&self, place: usize, is_old: bool) {
+    pub(crate) fn set_old(&self, place: usize, is_old: bool) {
         let member = member_id(&self.peers[place], TOKEN);
         let mut old = lock(&self.network.old);
         if is_old {
@@ -586,27 +586,27 @@ impl Group {
     }
 
     /// Makes all members linger at a point from now on.
-    pub fn linger_at(&self, point: Point) {
+    pub(crate) fn linger_at(&self, point: Point) {
         lock(&self.network.slow_points).insert(point.name);
     }
 
     /// Cuts a member off from the others.
-    pub fn cut(&self, member: MemberId, cut: Cut) {
+    pub(crate) fn cut(&self, member: MemberId, cut: Cut) {
         lock(&self.network.cuts).insert(member, cut);
     }
 
     /// Refuses the calls of one method to a member.
-    pub fn withhold(&self, method: Method, member: MemberId) {
+    pub(crate) fn withhold(&self, method: Method, member: MemberId) {
         lock(&self.network.withheld).insert((method, member));
     }
 
     /// Delays all calls of one method from now on.
-    pub fn delay(&self, method: Method, by: Duration) {
+    pub(crate) fn delay(&self, method: Method, by: Duration) {
         lock(&self.network.delays).insert(method, by);
     }
 
     /// Undoes every cut, and withholds nothing any more.
-    pub fn heal(&self) {
+    pub(crate) fn heal(&self) {
         lock(&self.network.withheld).clear();
         lock(&self.network.cuts).clear();
     }
@@ -616,12 +616,12 @@ impl Group {
     }
 
     /// Returns the number of calls of this method so far.
-    pub fn calls(&self, method: &str) -> usize {
+    pub(crate) fn calls(&self, method: &str) -> usize {
         lock(&self.network.calls).iter().filter(|made| **made == method).count()
     }
 
     /// Returns all members except `leader`.
-    pub fn followers(&self, leader: &Node<MemberEnv>) -> Vec<Node<MemberEnv>> {
+    pub(crate) fn followers(&self, leader: &Node<MemberEnv>) -> Vec<Node<MemberEnv>> {
         self.nodes
             .iter()
             .filter(|node| node.id() != leader.id())
@@ -630,13 +630,13 @@ impl Group {
     }
 
     /// The members' monotonic clock.
-    pub fn clock(&self) -> impl Fn() -> Duration + use<> {
+    pub(crate) fn clock(&self) -> impl Fn() -> Duration + use<> {
         let began = self.began;
         move || began.elapsed()
     }
 
     /// A request that may take this long from now.
-    pub fn within(&self, time: Duration) -> Context {
+    pub(crate) fn within(&self, time: Duration) -> Context {
         Context {
             deadline: Some(self.began.elapsed() + time),
             ..Context::default()
@@ -644,7 +644,13 @@ impl Group {
     }
 
     /// Puts `value` through `node`; returns the revision in the answer.
-    pub async fn put(&self, node: &Node<MemberEnv>, time: Duration, key: &str, value: &str) -> Result<i64, ApiError> {
+    pub(crate) async fn put(
+        &self,
+        node: &Node<MemberEnv>,
+        time: Duration,
+        key: &str,
+        value: &str,
+    ) -> Result<i64, ApiError> {
         let request = pb::PutRequest {
             key: key.to_owned().into(),
             value: value.to_owned().into(),
@@ -655,7 +661,7 @@ impl Group {
     }
 
     /// Reads `key` through `node`, linearizably; returns its value and mod revision.
-    pub async fn get(
+    pub(crate) async fn get(
         &self,
         node: &Node<MemberEnv>,
         time: Duration,
@@ -673,7 +679,7 @@ impl Group {
     }
 
     /// Replaces `expect` by `value`; returns whether it did.
-    pub async fn swap(
+    pub(crate) async fn swap(
         &self,
         node: &Node<MemberEnv>,
         time: Duration,

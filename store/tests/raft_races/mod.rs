@@ -2,6 +2,7 @@
 
 mod scripted;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use openraft::Vote;
@@ -35,7 +36,7 @@ fn append_with_gap_is_rejected() {
         let mut request = entries(3..=5, 5);
         request.entries.remove(0);
         let response = follower.append(&request).await.expect("no panic");
-        assert!(matches!(response, Err(HandlerError::Refused(_))), "{response:?}");
+        assert_matches!(response, Err(HandlerError::Refused(_)));
 
         succeed(follower.append(&entries(3..=5, 5))).await;
         assert_eq!(follower.applied().await, 5);

@@ -28,38 +28,38 @@ use tribunal_store::wal::{self, SnapshotStore};
 use crate::support::{Handle, MemoryDisk, MemoryEnv, NoPeers, Still};
 
 /// The term of all scripted entries.
-pub const TERM: u64 = 5;
+pub(crate) const TERM: u64 = 5;
 
 /// The peer that leads. It rejects pre-votes at once, as the leader of the candidate's current term.
-pub const LEADER: u64 = 1;
+pub(crate) const LEADER: u64 = 1;
 
 /// The other peer. It grants pre-votes, a little later.
 const VOTER: u64 = 2;
 
-pub type Raft = Types<ScriptedEnv>;
-pub type Call = JoinHandle<Result<Bytes, HandlerError>>;
+pub(crate) type Raft = Types<ScriptedEnv>;
+pub(crate) type Call = JoinHandle<Result<Bytes, HandlerError>>;
 
 /// A follower of [`LEADER`].
-pub struct Follower {
+pub(crate) struct Follower {
     pub node: Node<ScriptedEnv>,
     env: ScriptedEnv,
 }
 
 /// The file of a snapshot.
-pub struct SnapshotFile {
+pub(crate) struct SnapshotFile {
     id: u128,
     bytes: Bytes,
 }
 
 impl Follower {
     /// Starts a follower that has applied the entries up to 2, and whose timers are stopped.
-    pub async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let follower = Self::start_with_timers().await;
         follower.node.stop_timers();
         follower
     }
 
-    pub async fn start_with_timers() -> Self {
+    pub(crate) async fn start_with_timers() -> Self {
         let env = ScriptedEnv::default();
         let node = Node::start(env.clone(), settings()).await.expect("starts");
         settle().await;
@@ -77,34 +77,34 @@ impl Follower {
         follower
     }
 
-    pub fn call(&self, method: Method, request: &impl Serialize) -> Call {
+    pub(crate) fn call(&self, method: Method, request: &impl Serialize) -> Call {
         let handler = PeerHandler::new(self.node.clone());
         let body = encode(request);
         TokioRuntime::spawn(async move { handler.call(method, body).await })
     }
 
-    pub fn append(&self, request: &AppendEntriesRequest<Raft>) -> Call {
+    pub(crate) fn append(&self, request: &AppendEntriesRequest<Raft>) -> Call {
         self.call(wire::APPEND, request)
     }
 
     /// Delivers a snapshot's file.
-    pub async fn receive(&self, file: &SnapshotFile) {
+    pub(crate) async fn receive(&self, file: &SnapshotFile) {
         succeed(self.call("raft/snapshot-piece", &(file.id, 0_u64, &file.bytes))).await;
     }
 
     /// Requests the installation of a delivered snapshot.
-    pub fn install(&self, term: u64, file: &SnapshotFile) -> Call {
+    pub(crate) fn install(&self, term: u64, file: &SnapshotFile) -> Call {
         let request = (leader_vote(term), file.id, file.bytes.len() as u64);
         self.call("raft/snapshot-install", &request)
     }
 
     /// Stalls all syncs of the log until the guard is dropped.
-    pub async fn stall_log(&self) -> RwLockWriteGuard<'_, ()> {
+    pub(crate) async fn stall_log(&self) -> RwLockWriteGuard<'_, ()> {
         self.env.log_stall.write().await
     }
 
     /// Returns the last applied index, once the member is idle.
-    pub async fn applied(&self) -> u64 {
+    pub(crate) async fn applied(&self) -> u64 {
         settle().await;
         self.node.status().applied.0
     }
@@ -112,7 +112,7 @@ impl Follower {
 
 impl SnapshotFile {
     /// Returns the snapshot of a member that has applied the entries up to `last`.
-    pub async fn up_to(last: u64) -> Self {
+    pub(crate) async fn up_to(last: u64) -> Self {
         let donor = Follower::start().await;
         succeed(donor.append(&entries(3..=last, last))).await;
         assert_eq!(donor.applied().await, last);
@@ -131,7 +131,7 @@ impl SnapshotFile {
 }
 
 /// Returns an append of blank entries, with the leader's commit index.
-pub fn entries(indices: RangeInclusive<u64>, commit: u64) -> AppendEntriesRequest<Raft> {
+pub(crate) fn entries(indices: RangeInclusive<u64>, commit: u64) -> AppendEntriesRequest<Raft> {
     let blank = |index| -> EntryOf<Raft> {
         Entry {
             log_id: log_id(TERM, index),
@@ -144,7 +144,7 @@ pub fn entries(indices: RangeInclusive<u64>, commit: u64) -> AppendEntriesReques
     }
 }
 
-pub fn heartbeat(term: u64, matched: u64, commit: u64) -> AppendEntriesRequest<Raft> {
+pub(crate) fn heartbeat(term: u64, matched: u64, commit: u64) -> AppendEntriesRequest<Raft> {
     AppendEntriesRequest {
         vote: leader_vote(term),
         prev_log_id: Some(log_id(TERM, matched)),
@@ -153,16 +153,16 @@ pub fn heartbeat(term: u64, matched: u64, commit: u64) -> AppendEntriesRequest<R
     }
 }
 
-pub fn log_id(term: u64, index: u64) -> LogIdOf<Raft> {
+pub(crate) fn log_id(term: u64, index: u64) -> LogIdOf<Raft> {
     LogId::new(CommittedLeaderId { term }, index)
 }
 
-pub async fn succeed(call: Call) {
+pub(crate) async fn succeed(call: Call) {
     call.await.expect("no panic").expect("a response");
 }
 
 /// Lets all tasks do what they can: virtual time passes only while they wait.
-pub async fn settle() {
+pub(crate) async fn settle() {
     TokioRuntime::sleep(Duration::from_millis(50)).await;
 }
 
@@ -201,7 +201,7 @@ fn settings() -> NodeSettings {
 }
 
 #[derive(Clone, Default)]
-pub struct ScriptedEnv {
+pub(crate) struct ScriptedEnv {
     disk: MemoryDisk,
     log_stall: Arc<RwLock<()>>,
 }
@@ -300,7 +300,7 @@ impl Disk for ScriptedEnv {
     }
 }
 
-pub struct StallingFile {
+pub(crate) struct StallingFile {
     file: Handle,
     stall: Option<Arc<RwLock<()>>>,
 }

@@ -12,7 +12,7 @@ use tribunal_proto::etcdserverpb::{
 
 /// A request to a store.
 #[derive(Clone, Debug)]
-pub enum Call {
+pub(crate) enum Call {
     Range(RangeRequest),
     Put(PutRequest),
     DeleteRange(DeleteRangeRequest),
@@ -22,7 +22,7 @@ pub enum Call {
 
 /// Generates any request that a client can make; some are refused. Half of the reads are for the newest state (0), the
 /// others for a revision up to `revision`, each with the same probability.
-pub fn call(revision: i64) -> impl Strategy<Value = Call> {
+pub(crate) fn call(revision: i64) -> impl Strategy<Value = Call> {
     prop_oneof![
         3 => range(revision).prop_map(Call::Range),
         4 => put().prop_map(Call::Put),
@@ -39,7 +39,7 @@ fn compact(revision: i64) -> impl Strategy<Value = CompactionRequest> {
 }
 
 /// Generates a watch that begins at a revision between these, or now (0).
-pub fn watch(from: i64, to: i64) -> impl Strategy<Value = WatchCreateRequest> {
+pub(crate) fn watch(from: i64, to: i64) -> impl Strategy<Value = WatchCreateRequest> {
     let filters = prop_oneof![3 => Just(vec![]), 1 => Just(vec![0]), 1 => Just(vec![1])];
     (key(), range_end(), maybe(from..=to), any::<bool>(), filters).prop_map(
         |(key, range_end, start_revision, prev_kv, filters)| WatchCreateRequest {

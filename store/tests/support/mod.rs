@@ -17,14 +17,14 @@ use tribunal_env::{CallError, Clock, Disk, DiskFile, Env, Method, OpenMode, Peer
 use tribunal_history::{Evidence, MemberId};
 
 /// Returns the number of random cases to try: `all` with `TRIBUNAL_THOROUGH=1` and otherwise a quarter.
-pub fn cases<T: From<u8> + std::ops::Div<Output = T>>(all: T) -> T {
+pub(crate) fn cases<T: From<u8> + std::ops::Div<Output = T>>(all: T) -> T {
     let is_thorough = std::env::var("TRIBUNAL_THOROUGH").is_ok_and(|value| value == "1");
     if is_thorough { all } else { all / T::from(4) }
 }
 
 /// Files by path, each with its written and its synced content.
 #[derive(Clone, Default)]
-pub struct MemoryDisk {
+pub(crate) struct MemoryDisk {
     files: Arc<Mutex<BTreeMap<String, Arc<MemoryFile>>>>,
     /// Number of syncs of files.
     pub syncs: Arc<AtomicUsize>,
@@ -43,7 +43,7 @@ pub struct MemoryDisk {
 }
 
 #[derive(Default)]
-pub struct MemoryFile {
+pub(crate) struct MemoryFile {
     written: Mutex<Vec<u8>>,
     synced: Mutex<Vec<u8>>,
 }
@@ -54,7 +54,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl MemoryDisk {
     /// Copies the disk with only synced contents, changed by `edit`.
-    pub fn after(&self, edit: impl Fn(&str, &mut Vec<u8>)) -> Self {
+    pub(crate) fn after(&self, edit: impl Fn(&str, &mut Vec<u8>)) -> Self {
         let copy = Self::default();
         for (path, file) in lock(&self.files).iter() {
             let mut bytes = lock(&file.synced).clone();
@@ -70,7 +70,7 @@ impl MemoryDisk {
 
     /// Copies the disk with everything written, synced or not, as a killed process leaves it to the system. `edit`
     /// changes each file, or removes it by returning `None`.
-    pub fn left(&self, edit: impl Fn(&str, Vec<u8>) -> Option<Vec<u8>>) -> Self {
+    pub(crate) fn left(&self, edit: impl Fn(&str, Vec<u8>) -> Option<Vec<u8>>) -> Self {
         let copy = Self::default();
         for (path, file) in lock(&self.files).iter() {
             let bytes = lock(&file.written).clone();
@@ -82,7 +82,7 @@ impl MemoryDisk {
     }
 
     /// Adds a durable file.
-    pub fn put(&self, path: &str, bytes: Vec<u8>) {
+    pub(crate) fn put(&self, path: &str, bytes: Vec<u8>) {
         let file = MemoryFile {
             written: Mutex::new(bytes.clone()),
             synced: Mutex::new(bytes),
@@ -91,22 +91,22 @@ impl MemoryDisk {
     }
 
     /// Returns the synced content of a file.
-    pub fn content(&self, path: &str) -> Vec<u8> {
+    pub(crate) fn content(&self, path: &str) -> Vec<u8> {
         lock(&lock(&self.files)[path].synced).clone()
     }
 
     /// Returns the size of all files.
-    pub fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         lock(&self.files).values().map(|file| lock(&file.written).len()).sum()
     }
 
     /// Returns all paths.
-    pub fn paths(&self) -> Vec<String> {
+    pub(crate) fn paths(&self) -> Vec<String> {
         lock(&self.files).keys().cloned().collect()
     }
 }
 
-pub struct Handle {
+pub(crate) struct Handle {
     file: Arc<MemoryFile>,
     disk: MemoryDisk,
 }
@@ -211,7 +211,7 @@ impl DiskFile for Handle {
 
 /// A transport without other members.
 #[derive(Clone)]
-pub struct NoPeers;
+pub(crate) struct NoPeers;
 
 impl Transport for NoPeers {
     type Stream = NoPeers;
@@ -236,7 +236,7 @@ impl PeerStream for NoPeers {
 }
 
 /// A clock that stands still.
-pub struct Still;
+pub(crate) struct Still;
 
 impl Clock for Still {
     fn monotonic(&self) -> Duration {
@@ -250,18 +250,18 @@ impl Clock for Still {
 
 /// The environment of one node in a test.
 #[derive(Clone, Default)]
-pub struct MemoryEnv {
+pub(crate) struct MemoryEnv {
     pub disk: MemoryDisk,
     pub evidence: Arc<Mutex<Vec<Evidence>>>,
 }
 
 impl MemoryEnv {
-    pub fn on(disk: MemoryDisk) -> Self {
+    pub(crate) fn on(disk: MemoryDisk) -> Self {
         let evidence = Arc::default();
         Self { disk, evidence }
     }
 
-    pub fn recorded(&self) -> Vec<Evidence> {
+    pub(crate) fn recorded(&self) -> Vec<Evidence> {
         lock(&self.evidence).clone()
     }
 }
@@ -302,7 +302,7 @@ impl Env for MemoryEnv {
 }
 
 /// Reports that a test is skipped because a prerequisite is missing. With `TRIBUNAL_REQUIRE_PEERS=1`, the test fails.
-pub fn skip(reason: &str) {
+pub(crate) fn skip(reason: &str) {
     let is_required = std::env::var("TRIBUNAL_REQUIRE_PEERS").is_ok_and(|value| value == "1");
     assert!(!is_required, "TRIBUNAL_REQUIRE_PEERS is set: {reason}");
 

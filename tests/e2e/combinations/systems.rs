@@ -25,21 +25,21 @@ pub(super) struct TestSystem {
 }
 
 impl TestSystem {
-    pub fn is_file(&self) -> bool {
+    pub(crate) fn is_file(&self) -> bool {
         self.file.is_some()
     }
 
-    pub fn has_key(&self, path: &[&str]) -> bool {
+    pub(crate) fn has_key(&self, path: &[&str]) -> bool {
         self.get(path).is_some()
     }
 
-    pub fn min_count(&self) -> i64 {
+    pub(crate) fn min_count(&self) -> i64 {
         self.get(&["node", "min_count"])
             .and_then(Value::as_integer)
             .unwrap_or(1)
     }
 
-    pub fn has_etcd_api(&self) -> bool {
+    pub(crate) fn has_etcd_api(&self) -> bool {
         !self.is_file() || self.get(&["client", "api"]).and_then(Value::as_str) == Some("etcd")
     }
 

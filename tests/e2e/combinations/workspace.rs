@@ -20,7 +20,7 @@ const PROGRAMS: [(&str, &str); 2] = [
 pub(super) struct Workspace(TempDir);
 
 impl Workspace {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let workspace = Self(tempfile::tempdir().expect("a directory"));
         workspace.write("blocked", "");
 
@@ -53,20 +53,20 @@ impl Workspace {
         self.write("failed/run.json", &manifest.to_string());
     }
 
-    pub fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
-    pub fn read(&self, name: &str) -> String {
+    pub(crate) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).expect("read")
     }
 
-    pub fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         fs::write(self.path(name), text).expect("written");
     }
 
     /// Runs Tribunal, and returns its exit code and its output.
-    pub fn tribunal(&self, line: &str) -> (i32, String) {
+    pub(crate) fn tribunal(&self, line: &str) -> (i32, String) {
         let output = Command::new(crate::support::program())
             .args(line.split(' '))
             .current_dir(&self.0)
@@ -75,7 +75,7 @@ impl Workspace {
             .env("PATH", format!("{}:/usr/bin:/bin", self.path("bin").display()))
             .output()
             .expect("it runs");
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
         (output.status.code().expect("an exit code"), text)
     }
 }

@@ -1,5 +1,6 @@
 //! A store with one misbehavior gets the same verdict from every command.
 
+use std::assert_matches;
 use std::fs;
 
 use tempfile::TempDir;
@@ -36,7 +37,7 @@ fn assert_crash_test(dir: &TempDir, nodes: u16, expected: i32, words: &str) {
         if code == expected && output.contains(words) {
             return;
         }
-        assert!(matches!(code, 0 | 2 | 3), "{nodes} nodes: {output}");
+        assert_matches!(code, 0 | 2 | 3, "{nodes} nodes: {output}");
         last = output;
     }
     panic!("{nodes} nodes: {last}");

@@ -59,7 +59,7 @@ pub(crate) fn as_ordinary_user(test: &str) {
 
 fn output(command: &mut Command) -> (i32, String) {
     let output = command.output().expect("it runs");
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
     (output.status.code().expect("it exits"), text)
 }
 

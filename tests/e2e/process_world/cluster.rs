@@ -1,5 +1,6 @@
 //! Clusters: errors at the start, and real etcd under each fault.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -111,7 +112,7 @@ async fn node_that_exits_without_output_leaves_evidence_file() {
     let error = Cluster::start(config(system, 1, directory.path()), Arc::new(NoRecorder))
         .await
         .expect_err("it ended");
-    assert!(matches!(error, WorldError::DiedAtStart { .. }), "{error}");
+    assert_matches!(error, WorldError::DiedAtStart { .. }, "{error}");
     let evidence = fs::File::open(directory.path().join("evidence/n1-0.bin")).expect("a file");
     let read = decode_to_end(evidence).expect("it is whole");
     assert_eq!((read.events.len(), read.is_cut), (0, false));
@@ -126,7 +127,7 @@ async fn unresponsive_node_times_out_and_is_killed() {
     let error = Cluster::start(config, recorder.clone())
         .await
         .expect_err("it does nothing");
-    assert!(matches!(error, WorldError::NotReady { .. }), "{error}");
+    assert_matches!(error, WorldError::NotReady { .. }, "{error}");
     for node in ["n1", "n2"] {
         let pid = first_pid(&recorder, node);
         assert!(!Path::new(&format!("/proc/{pid}")).exists(), "{node} is process {pid}");
@@ -143,10 +144,8 @@ async fn run_directory_creation_error_includes_path() {
     let error = Cluster::start(config(system, 1, &file), Arc::new(NoRecorder))
         .await
         .expect_err("it is a file");
-    assert!(
-        matches!(&error, WorldError::File { path, .. } if path.starts_with(&file)),
-        "{error}"
-    );
+    assert_matches!(&error, WorldError::File { path, .. } if path.starts_with(&file),
+        "{error}");
 }
 
 #[tokio::test]
@@ -156,7 +155,7 @@ async fn rejects_empty_cluster() {
     let error = Cluster::start(config(system, 0, directory.path()), Arc::new(NoRecorder))
         .await
         .expect_err("none");
-    assert!(matches!(error, WorldError::NodeCount { asked: 0, .. }), "{error}");
+    assert_matches!(error, WorldError::NodeCount { asked: 0, .. }, "{error}");
 }
 
 /// Returns the installed etcd, or none after printing why; panics if etcd is required.

@@ -41,7 +41,7 @@ fn command(directory: &Path, words: &str) -> Command {
 /// Checks the exit code, and that the password was not printed. Returns all output.
 #[track_caller]
 fn text_of(output: Output, code: i32) -> String {
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
     assert!(
         output.status.code() == Some(code) && !text.contains("hunter"),
         "{}: {text}",

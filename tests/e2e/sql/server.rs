@@ -14,18 +14,18 @@ use tempfile::TempDir;
 use crate::support;
 
 /// The password of the users `app` and `reader`, and its form in a URL. No other text of a run contains `hunter`.
-pub const PASSWORD: [&str; 2] = ["hunter@2/x", "hunter%402%2Fx"];
+pub(crate) const PASSWORD: [&str; 2] = ["hunter@2/x", "hunter%402%2Fx"];
 
-pub const PORT: &str = "15432";
+pub(crate) const PORT: &str = "15432";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Product {
+pub(crate) enum Product {
     Postgres,
     Mariadb,
 }
 
 /// A server with the database `test`, in which `app` may create tables and `reader` may not.
-pub struct Server {
+pub(crate) struct Server {
     pub product: Product,
     pub host: String,
     programs: PathBuf,
@@ -35,7 +35,7 @@ pub struct Server {
 
 /// Waits until a condition holds. The limit only ends a test that would hang.
 #[expect(clippy::disallowed_methods, reason = "servers start in real time")]
-pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(180);
     while !condition() {
         assert!(Instant::now() < deadline, "timed out: {what}");
@@ -76,7 +76,7 @@ fn command(program: &Path, arguments: &str, directory: &Path) -> Command {
 }
 
 impl Server {
-    pub fn start(product: Product) -> Option<Self> {
+    pub(crate) fn start(product: Product) -> Option<Self> {
         static STARTED: AtomicU8 = AtomicU8::new(1);
         let programs = installed(product)?;
         let [_, _, high, low] = std::process::id().to_be_bytes();
@@ -152,7 +152,7 @@ impl Server {
     }
 
     /// Returns the administrator's command-line client.
-    pub fn client(&self, database: &str) -> Command {
+    pub(crate) fn client(&self, database: &str) -> Command {
         let mut command;
         let dir = self.directory.path().display();
         match self.product {
@@ -171,18 +171,18 @@ impl Server {
     fn try_sql(&self, database: &str, sql: &str) -> Result<String, String> {
         let flag = if self.product == Product::Postgres { "-c" } else { "-e" };
         let output = self.client(database).args([flag, sql]).output().unwrap();
-        let [text, error] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        let [text, error] = [output.stdout, output.stderr].map(String::from_utf8_lossy_owned);
         if output.status.success() { Ok(text) } else { Err(error) }
     }
 
     /// Runs statements as the administrator, and returns their output.
-    pub fn sql(&self, sql: &str) -> String {
+    pub(crate) fn sql(&self, sql: &str) -> String {
         self.try_sql("test", sql)
             .unwrap_or_else(|error| panic!("{sql}: {error}"))
     }
 
     /// Lists the databases, the tables and indexes, and the rows of the user's own table.
-    pub fn contents(&self) -> String {
+    pub(crate) fn contents(&self) -> String {
         let objects = match self.product {
             Product::Postgres => "SELECT relname FROM pg_class UNION SELECT datname FROM pg_database ORDER BY 1",
             Product::Mariadb => "SHOW DATABASES; SHOW TABLES",
@@ -191,21 +191,21 @@ impl Server {
     }
 
     /// Returns the directory that has the server's data and its socket.
-    pub fn directory(&self) -> &Path {
+    pub(crate) fn directory(&self) -> &Path {
         self.directory.path()
     }
 
-    pub fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         format!("{}:{PORT}", self.host)
     }
 
     /// Returns the URL for `app`, with its password.
-    pub fn app_url(&self) -> String {
+    pub(crate) fn app_url(&self) -> String {
         self.url(&format!("app:{}", PASSWORD[1]))
     }
 
     /// Returns the URL for a user, who may be followed by a colon and a password.
-    pub fn url(&self, login: &str) -> String {
+    pub(crate) fn url(&self, login: &str) -> String {
         let scheme = if self.product == Product::Postgres {
             "postgres"
         } else {

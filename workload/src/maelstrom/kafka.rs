@@ -34,7 +34,7 @@ struct Consumer {
 }
 
 impl KafkaWorkload {
-    pub fn new(keys: ActiveKeys) -> Self {
+    pub(crate) fn new(keys: ActiveKeys) -> Self {
         Self {
             keys,
             ends: BTreeMap::new(),
@@ -62,7 +62,7 @@ fn non_null_entries(value: &Value) -> Option<Fields> {
 }
 
 /// Returns the offsets in a list of `[offset, message]` pairs.
-pub fn parse_offsets(pairs: &Value) -> Option<Vec<i64>> {
+pub(crate) fn parse_offsets(pairs: &Value) -> Option<Vec<i64>> {
     let offset = |pair: &Value| match pair.as_elements()? {
         [offset, _] => offset.as_int(),
         _ => None,
@@ -71,7 +71,7 @@ pub fn parse_offsets(pairs: &Value) -> Option<Vec<i64>> {
 }
 
 /// Returns the field `msgs` of a response.
-pub fn parse_polled_messages(op: &Op, body: &Body) -> Result<Fields, BadReply> {
+pub(crate) fn parse_polled_messages(op: &Op, body: &Body) -> Result<Fields, BadReply> {
     let entries = non_null_entries(&required_field(op, body, "msgs")?);
     let valid = entries.filter(|entries| entries.iter().all(|(_, pairs)| parse_offsets(pairs).is_some()));
     valid.ok_or_else(|| malformed_reply_error(op, "a list of [offset, message] for each key in `msgs`"))

@@ -18,14 +18,14 @@ fn key_number(key: &str) -> i64 {
 }
 
 /// Reads, writes and compares registers.
-pub struct RegisterWorkload {
+pub(crate) struct RegisterWorkload {
     keys: ActiveKeys,
     /// The last known value of each key, so that comparisons can succeed.
     known: BTreeMap<i64, i64>,
 }
 
 impl RegisterWorkload {
-    pub fn new(keys: ActiveKeys) -> Self {
+    pub(crate) fn new(keys: ActiveKeys) -> Self {
         let known = BTreeMap::new();
         Self { keys, known }
     }
@@ -91,7 +91,7 @@ impl WorkloadState for RegisterWorkload {
 }
 
 /// Sends transactions over lists or registers.
-pub struct TxnWorkload {
+pub(crate) struct TxnWorkload {
     /// The step that writes: `append` or `w`.
     write: &'static str,
     keys: ActiveKeys,
@@ -99,7 +99,7 @@ pub struct TxnWorkload {
 }
 
 impl TxnWorkload {
-    pub fn new(write: &'static str, keys: ActiveKeys, length_max: u32) -> Self {
+    pub(crate) fn new(write: &'static str, keys: ActiveKeys, length_max: u32) -> Self {
         Self {
             write,
             keys,

@@ -13,7 +13,7 @@ use crate::generator::{BadReply, Op};
 use crate::rpc::required_field;
 
 /// Sends texts that nodes must return.
-pub struct Echo;
+pub(crate) struct Echo;
 
 impl WorkloadState for Echo {
     fn next(&mut self, _: u32, rng: &mut ChaCha8Rng) -> Op {
@@ -32,7 +32,7 @@ impl WorkloadState for Echo {
 }
 
 /// Requests unique ids.
-pub struct UniqueIds;
+pub(crate) struct UniqueIds;
 
 impl WorkloadState for UniqueIds {
     fn next(&mut self, _: u32, _: &mut ChaCha8Rng) -> Op {
@@ -56,7 +56,7 @@ impl WorkloadState for UniqueIds {
 const ELEMENTS_READ_MAX: usize = 5_000_000;
 
 /// Adds numbers to a set and reads it.
-pub struct SetWorkload {
+pub(crate) struct SetWorkload {
     /// The function that adds an element.
     add: &'static str,
     /// The field with the element in a request.
@@ -71,7 +71,7 @@ pub struct SetWorkload {
 }
 
 impl SetWorkload {
-    pub fn new(add: &'static str, element: &'static str, elements: &'static str) -> Self {
+    pub(crate) fn new(add: &'static str, element: &'static str, elements: &'static str) -> Self {
         Self {
             add,
             element,
@@ -126,7 +126,7 @@ impl WorkloadState for SetWorkload {
 }
 
 /// Adds to a counter and reads it.
-pub struct CounterWorkload {
+pub(crate) struct CounterWorkload {
     delta_min: i64,
     /// The sum of the acknowledged additions.
     sum: i64,
@@ -135,7 +135,7 @@ pub struct CounterWorkload {
 }
 
 impl CounterWorkload {
-    pub fn new(delta_min: i64) -> Self {
+    pub(crate) fn new(delta_min: i64) -> Self {
         Self {
             delta_min,
             sum: 0,

@@ -35,7 +35,7 @@ pub mod function {
     /// Writes a key.
     pub const PUT: &str = "put";
     /// Deletes keys.
-    pub const DELETE: &str = "delete";
+    pub(crate) const DELETE: &str = "delete";
     /// Compares, then performs one of two lists of operations.
     pub const TXN: &str = "txn";
     /// Compacts the revisions before a given one.

@@ -95,7 +95,7 @@ impl Watches {
         let count = rng.random_range(1..=4).min(self.keys.get());
         let mut success = Vec::new();
         for number in first..first + count {
-            let key = Bytes::from(key_name(number % self.keys.get()));
+            let key = Bytes::from(key_name(number % self.keys));
             let request = if rng.random_bool(0.7) {
                 Request::RequestPut(self.put(key))
             } else {

@@ -14,7 +14,7 @@ use tribunal_env::{CallError, Clock, Disk, DiskFile, Env, Method, OpenMode, Peer
 use tribunal_history::{Evidence, MemberId};
 
 /// Runs `future` in virtual time, starting at 0.
-pub fn run<F: Future>(future: F) -> F::Output {
+pub(crate) fn run<F: Future>(future: F) -> F::Output {
     tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -25,20 +25,20 @@ pub fn run<F: Future>(future: F) -> F::Output {
 
 /// The environment; must be created inside [`run`].
 #[derive(Clone)]
-pub struct World {
+pub(crate) struct World {
     seed: u64,
     clock: PausedClock,
 }
 
 impl World {
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self {
             seed,
             clock: PausedClock(tokio::time::Instant::now()),
         }
     }
 
-    pub fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         self.clock.monotonic()
     }
 }
@@ -77,7 +77,7 @@ impl Env for World {
 }
 
 #[derive(Clone)]
-pub struct PausedClock(tokio::time::Instant);
+pub(crate) struct PausedClock(tokio::time::Instant);
 
 impl Clock for PausedClock {
     fn monotonic(&self) -> Duration {
@@ -91,7 +91,7 @@ impl Clock for PausedClock {
 
 /// A disk that refuses every operation and a network without nodes.
 #[derive(Clone)]
-pub struct Nothing;
+pub(crate) struct Nothing;
 
 fn refuse<T>() -> io::Result<T> {
     Err(io::ErrorKind::Unsupported.into())

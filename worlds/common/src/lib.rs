@@ -44,7 +44,6 @@ pub trait World {
     fn client(&self, number: u32, node: NodeId) -> (Self::Env, Self::Client);
 
     /// Returns a client for a workload beside that of the run. Only clients that depend on their workload differ.
-    #[doc(hidden)]
     fn client_for(&self, _workload: &str, number: u32, node: NodeId) -> (Self::Env, Self::Client) {
         self.client(number, node)
     }

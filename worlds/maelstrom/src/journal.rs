@@ -45,7 +45,7 @@ pub(crate) struct Entry {
 
 impl Entry {
     /// Creates the entry for a message.
-    pub fn from_message(message: &Message, text: &str, sent_ns: u64, received_ns: Option<u64>) -> Self {
+    pub(crate) fn from_message(message: &Message, text: &str, sent_ns: u64, received_ns: Option<u64>) -> Self {
         Self {
             sent_ns,
             received_ns,
@@ -91,7 +91,7 @@ pub(crate) struct Journal {
 
 impl Journal {
     /// Creates the file in a run directory.
-    pub fn create(dir: &Path) -> io::Result<Self> {
+    pub(crate) fn create(dir: &Path) -> io::Result<Self> {
         let to = BufWriter::new(file::create(&dir.join(FILE))?);
         Ok(Self {
             to,
@@ -101,7 +101,7 @@ impl Journal {
     }
 
     /// Writes the entry of a message, unless the file is full or closed.
-    pub fn append_entry(&mut self, entry: &Entry) {
+    pub(crate) fn append_entry(&mut self, entry: &Entry) {
         if self.error.is_none() && self.written < BYTES_MAX {
             let line = serde_json::to_string(entry).unwrap_or_default() + "\n";
             self.written += line.len() as u64;
@@ -110,7 +110,7 @@ impl Journal {
     }
 
     /// Closes the file. Returns an error if anything could not be written.
-    pub fn close(&mut self) -> io::Result<()> {
+    pub(crate) fn close(&mut self) -> io::Result<()> {
         self.written = BYTES_MAX;
         let written = self.error.take().map_or_else(|| self.to.flush(), Err);
         written.map_err(|error| io::Error::new(error.kind(), format!("cannot write {FILE}: {error}")))

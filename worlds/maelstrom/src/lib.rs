@@ -30,7 +30,7 @@ use tribunal_history::NodeId;
 use tribunal_world::{ClusterRecorder, TaskLost, World};
 use tribunal_world_process::{Harness, ToolEnv};
 
-pub use self::client::NodeClient;
+pub(crate) use self::client::NodeClient;
 pub use self::faults::{Faults, schedule};
 use self::journal::Journal;
 use self::network::Network;

@@ -89,7 +89,7 @@ enum Address {
 
 /// A handle on the network.
 #[derive(Clone)]
-pub struct Network(Arc<Mutex<State>>);
+pub(crate) struct Network(Arc<Mutex<State>>);
 
 struct State {
     config: Config,
@@ -112,11 +112,11 @@ struct State {
 }
 
 /// The messages that wait for a node to read them.
-pub struct Inbox(mpsc::UnboundedReceiver<String>, Arc<AtomicUsize>);
+pub(crate) struct Inbox(mpsc::UnboundedReceiver<String>, Arc<AtomicUsize>);
 
 impl Inbox {
     /// Returns the next lines, or `None` once the node is disconnected.
-    pub async fn next_lines(&mut self) -> Option<String> {
+    pub(crate) async fn next_lines(&mut self) -> Option<String> {
         let mut lines = Vec::new();
         self.0.recv_many(&mut lines, LINES_AT_ONCE).await;
         self.1.fetch_sub(lines.iter().map(String::len).sum(), Ordering::Relaxed);
@@ -145,11 +145,11 @@ impl Client {
 }
 
 /// A request that was sent.
-pub struct PendingRequest(oneshot::Receiver<String>);
+pub(crate) struct PendingRequest(oneshot::Receiver<String>);
 
 impl PendingRequest {
     /// Waits for the body of the response. Returns `None` if the node goes down first.
-    pub async fn response(self) -> Option<Body> {
+    pub(crate) async fn response(self) -> Option<Body> {
         let line = self.0.await.ok()?;
         let mut message: Value = serde_json::from_str(&numbers::preserve_number_precision(&line)).unwrap_or_default();
         Some(match message.get_mut("body").map(Value::take) {
@@ -170,7 +170,7 @@ struct Packet {
 
 impl Network {
     /// Creates a network in which no node is up.
-    pub fn new(config: &Config, env: &ToolEnv, origin: Duration, journal: Journal) -> Self {
+    pub(crate) fn new(config: &Config, env: &ToolEnv, origin: Duration, journal: Journal) -> Self {
         let purpose = Purpose::Network;
         let a = 0;
         let b = 0;
@@ -192,7 +192,7 @@ impl Network {
     }
 
     /// Gives a node a new inbox, whose first message is the request `init` of a client.
-    pub fn connect(&self, client: u32, node: NodeId, init: Body) -> (Inbox, PendingRequest) {
+    pub(crate) fn connect(&self, client: u32, node: NodeId, init: Body) -> (Inbox, PendingRequest) {
         let (sender, receiver) = mpsc::unbounded_channel();
         let bytes = Arc::default();
         let mut state = lock(&self.0);
@@ -201,7 +201,7 @@ impl Network {
     }
 
     /// Drops all further messages to a node, and ends the requests that wait for it.
-    pub fn disconnect(&self, node: NodeId) {
+    pub(crate) fn disconnect(&self, node: NodeId) {
         let mut state = lock(&self.0);
         state.inboxes.remove(&node);
         let waits = |client: &&mut Client| client.waiting.as_ref().is_some_and(|(asked, _)| *asked == node);
@@ -213,12 +213,12 @@ impl Network {
     }
 
     /// Sends a client's request, and abandons its previous one.
-    pub fn send_request(&self, client: u32, node: NodeId, body: Body) -> PendingRequest {
+    pub(crate) fn send_request(&self, client: u32, node: NodeId, body: Body) -> PendingRequest {
         lock(&self.0).send_request(client, node, body)
     }
 
     /// Sends a message that a node wrote.
-    pub fn send_from(&self, node: NodeId, message: Message, text: String) {
+    pub(crate) fn send_from(&self, node: NodeId, message: Message, text: String) {
         let mut state = lock(&self.0);
         match state.resolve_address(&message.dest) {
             Some(to) => state.send(Address::Node(node), to, message, Some(text)),
@@ -233,26 +233,26 @@ impl Network {
     }
 
     /// Drops the messages on these links, and on no others.
-    pub fn partition(&self, blocked: BTreeSet<Pair>) {
+    pub(crate) fn partition(&self, blocked: BTreeSet<Pair>) {
         let mut state = lock(&self.0);
         let is_new = !blocked.is_subset(&state.blocked);
         state.statistics.partitions += u64::from(is_new);
         state.blocked = blocked;
     }
 
-    pub fn record_protocol_error(&self, what: String) {
+    pub(crate) fn record_protocol_error(&self, what: String) {
         lock(&self.0).statistics.protocol_errors.note(what);
     }
 
     /// Closes the journal and returns the counts.
-    pub fn close(&self) -> io::Result<Statistics> {
+    pub(crate) fn close(&self) -> io::Result<Statistics> {
         let mut state = lock(&self.0);
         state.journal.close()?;
         Ok(state.statistics.clone())
     }
 
     /// Delivers messages when they are due. Never returns.
-    pub async fn run_delivery_loop(self) {
+    pub(crate) async fn run_delivery_loop(self) {
         let earlier = Arc::clone(&lock(&self.0).earlier);
         loop {
             let wait = lock(&self.0).deliver_due();

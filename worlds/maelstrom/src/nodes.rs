@@ -41,7 +41,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The reason why the nodes did not become ready.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+pub(crate) enum StartError {
     #[error("{}", .0.join("; "))]
     Failed(Vec<String>),
     #[error(
@@ -52,7 +52,7 @@ pub enum StartError {
 }
 
 /// The nodes of a cluster.
-pub struct Nodes {
+pub(crate) struct Nodes {
     config: Config,
     logs: PathBuf,
     /// The number of the client that initializes the first node. Each node has such a client.
@@ -95,7 +95,7 @@ impl Process {
 }
 
 impl Nodes {
-    pub fn new(
+    pub(crate) fn new(
         config: &Config,
         dir: &Path,
         first_client: u32,
@@ -115,7 +115,7 @@ impl Nodes {
         }))
     }
 
-    pub fn node_ids(&self) -> &[NodeId] {
+    pub(crate) fn node_ids(&self) -> &[NodeId] {
         &self.config.nodes
     }
 
@@ -124,7 +124,7 @@ impl Nodes {
     }
 
     /// Starts a process for each of `nodes`, and initializes it in the background.
-    pub fn start(self: &Arc<Self>, nodes: &[NodeId]) -> io::Result<()> {
+    pub(crate) fn start(self: &Arc<Self>, nodes: &[NodeId]) -> io::Result<()> {
         // Every inbox has its `init` before any of these nodes can send to it.
         let all = (self.first_client..).zip(self.node_ids().iter().copied());
         let connected = all.filter(|(_, node)| nodes.contains(node)).map(|(client, node)| {
@@ -167,7 +167,7 @@ impl Nodes {
     }
 
     /// Starts those of `nodes` that were killed.
-    pub fn restart(self: &Arc<Self>, nodes: &[NodeId]) -> io::Result<()> {
+    pub(crate) fn restart(self: &Arc<Self>, nodes: &[NodeId]) -> io::Result<()> {
         let is_killed = |node: &NodeId| self.process_matches(*node, |process| process.status == Status::Killed);
         let killed = nodes.iter().copied().filter(is_killed).collect_vec();
         // A process must be gone before its successor starts, since they may share files.
@@ -247,7 +247,7 @@ impl Nodes {
         });
     }
 
-    pub fn crashes(&self) -> Vec<NodeExit> {
+    pub(crate) fn crashes(&self) -> Vec<NodeExit> {
         let processes = lock(&self.processes);
         let exits = processes.values().filter_map(|process| match &process.status {
             Status::Failed(_, exit) => Some(exit.clone()),
@@ -257,7 +257,7 @@ impl Nodes {
     }
 
     /// Describes the failures. Nodes of one program often fail for the same reason, so equal ones are merged.
-    pub fn failures(&self) -> Vec<String> {
+    pub(crate) fn failures(&self) -> Vec<String> {
         let mut failed: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
         for (node, process) in lock(&self.processes).iter() {
             if let Status::Failed(how, _) = &process.status {
@@ -270,7 +270,7 @@ impl Nodes {
         sentences.collect()
     }
 
-    pub async fn wait_until_ready(&self) -> Result<(), StartError> {
+    pub(crate) async fn wait_until_ready(&self) -> Result<(), StartError> {
         let all_ready = async {
             while !self.node_ids().iter().all(|node| self.is_ready(*node)) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -289,7 +289,7 @@ impl Nodes {
         late.map_or(Ok(()), Err)
     }
 
-    pub async fn supervise(&self) {
+    pub(crate) async fn supervise(&self) {
         while self.failures().is_empty() {
             tokio::time::sleep(POLL_INTERVAL).await;
             self.print_logs();
@@ -302,16 +302,16 @@ impl Nodes {
         lock(&self.processes).get_mut(&node).is_some_and(condition)
     }
 
-    pub fn is_ready(&self, node: NodeId) -> bool {
+    pub(crate) fn is_ready(&self, node: NodeId) -> bool {
         self.process_matches(node, |process| process.status == Status::Ready)
     }
 
-    pub fn has_exited(&self, node: NodeId) -> bool {
+    pub(crate) fn has_exited(&self, node: NodeId) -> bool {
         self.process_matches(node, |process| process.child.lock().poll().is_some())
     }
 
     /// Returns true if every thread of the node's process is stopped.
-    pub fn is_stopped(&self, node: NodeId) -> bool {
+    pub(crate) fn is_stopped(&self, node: NodeId) -> bool {
         self.process_matches(node, |process| process.child.lock().is_stopped())
     }
 
@@ -324,7 +324,7 @@ impl Nodes {
         chosen.for_each(|(node, process)| change(*node, process));
     }
 
-    pub fn kill(&self, nodes: &[NodeId]) {
+    pub(crate) fn kill(&self, nodes: &[NodeId]) {
         self.for_each_running(nodes, |node, process| {
             process.status = Status::Killed;
             process.signal(Signal::SIGKILL);
@@ -333,7 +333,7 @@ impl Nodes {
         });
     }
 
-    pub fn set_paused(&self, nodes: &[NodeId], is_paused: bool) {
+    pub(crate) fn set_paused(&self, nodes: &[NodeId], is_paused: bool) {
         let (signal, state) = match is_paused {
             true => (Signal::SIGSTOP, NodeState::Paused),
             false => (Signal::SIGCONT, NodeState::Resumed),
@@ -347,7 +347,7 @@ impl Nodes {
     }
 
     /// Kills every node with its process group.
-    pub fn shutdown(&self) {
+    pub(crate) fn shutdown(&self) {
         self.kill(self.node_ids());
         lock(&self.processes)
             .values()

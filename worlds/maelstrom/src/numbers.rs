@@ -2,7 +2,7 @@
 
 /// Replaces each number that is not a 64-bit integer with its literal in a history, so that it keeps all of its digits:
 /// a 128-bit id must not become equal to its neighbors. `3.0` becomes 3, since JSON has only one kind of number.
-pub fn preserve_number_precision(json: &str) -> String {
+pub(crate) fn preserve_number_precision(json: &str) -> String {
     let mut exact = String::with_capacity(json.len());
     let mut rest = json;
     while let Some(at) = rest.find(|c: char| c == '"' || c == '-' || c.is_ascii_digit()) {

@@ -27,7 +27,7 @@ named_enum! {
 
 /// The state of all services.
 #[derive(Debug, Default)]
-pub struct Services {
+pub(crate) struct Services {
     lin: BTreeMap<String, Value>,
     seq: SequentialKv,
     lww: LastWriteWinsKv,
@@ -36,7 +36,13 @@ pub struct Services {
 
 impl Services {
     /// Returns the response to a request of `client`, without `in_reply_to`.
-    pub fn handle_request(&mut self, service: Service, client: &str, request: &Body, rng: &mut ChaCha8Rng) -> Body {
+    pub(crate) fn handle_request(
+        &mut self,
+        service: Service,
+        client: &str,
+        request: &Body,
+        rng: &mut ChaCha8Rng,
+    ) -> Body {
         if service == Service::LinTso {
             if request.kind() != Some("ts") {
                 return not_supported(service, request);

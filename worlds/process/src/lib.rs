@@ -26,7 +26,7 @@ pub use clients::client::TonicClient;
 pub use clients::messages::{MessageClient, ProtocolErrors};
 pub use clients::{client, messages};
 pub use cluster::world::{ProcessClient, ProcessWorld};
-pub use cluster::{Cluster, ClusterConfig, ClusterTarget, NodeStatus, UnexpectedExit, log_tail, try_own_disks};
+pub use cluster::{Cluster, ClusterConfig, ClusterTarget, log_tail, try_own_disks};
 pub use hosts::link::{BlockedTraffic, LinkConfig, LinkEnd, Links};
 pub use hosts::network::NetworkMode;
 pub use hosts::{compose, link, network, ssh};
@@ -37,9 +37,7 @@ pub use support::children::{
 };
 pub use support::env::{ToolClock, ToolEnv, ToolRuntime};
 pub use support::error::WorldError;
-#[doc(hidden)]
 pub use support::harness::{Harness, LOG_FILE, StartStep};
-#[doc(hidden)]
 pub use support::supervisor;
 pub use support::{addresses, children, embedded, env, error, helper};
 pub use system::{Builtin, DiskMode, Etcd, Snapshots, System, SystemFile, sha256_file};

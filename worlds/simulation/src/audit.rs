@@ -112,7 +112,7 @@ impl Audit {
     }
 
     /// Returns whether a node's events can be held against it, because its disk has not lied.
-    pub fn trusts(&self, node: NodeId) -> bool {
+    pub(crate) fn trusts(&self, node: NodeId) -> bool {
         let state = self.lock();
         let known = state.auditor.view().node(node);
         known.is_none_or(|known| known.suspect.is_none())
@@ -129,7 +129,7 @@ impl Audit {
     }
 
     /// Reports that a node has an empty disk for a new member.
-    pub fn wiped(&self, node: NodeId) {
+    pub(crate) fn wiped(&self, node: NodeId) {
         let counters = self.simulator.disk_counters(node);
         let mut state = self.lock();
         state.wiped.insert(node, counters);
@@ -137,7 +137,7 @@ impl Audit {
     }
 
     /// Reports that a fault is about to modify the directory of a node that is down.
-    pub fn set_aside(&self, node: NodeId) {
+    pub(crate) fn set_aside(&self, node: NodeId) {
         let AuditState { logs, wiped, aside, .. } = &mut *self.lock();
         let mut logs = SimulatorView {
             simulator: &self.simulator,

@@ -2,7 +2,7 @@
 //!
 //! Each node is a program of the simulator that starts the store's `Node` on a simulated disk. It serves requests with
 //! the same code as over gRPC: those of other nodes with the store's peer handler, those of clients with its services.
-//! Requests and responses travel in encoded form ([`wire`]). A kill cuts the machine's power, so that unsynced writes
+//! Requests and responses travel in encoded form (`wire`). A kill cuts the machine's power, so that unsynced writes
 //! may be lost, torn or reordered.
 //!
 //! The findings of a run depend only on its plan, not on threads, the system clock, paths or addresses.
@@ -29,7 +29,7 @@ pub mod slow_links;
 mod status;
 pub mod swarm;
 pub mod target;
-pub mod wire;
+pub(crate) mod wire;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -45,10 +45,11 @@ use tribunal_store::defect::Defects;
 use tribunal_store::wal;
 
 pub use audit::{Audit, Audited};
-pub use client::SimClient;
+pub(crate) use client::SimClient;
 use lifecycle::Lifecycles;
+pub use target::ABILITIES;
 use target::SimAdmin;
-pub use target::{ABILITIES, SimTarget};
+pub(crate) use target::SimTarget;
 use tribunal_world::operator::{Membership, Operator};
 use tribunal_world::{ClusterRecorder, TaskLost, World};
 

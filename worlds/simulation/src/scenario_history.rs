@@ -24,18 +24,18 @@ struct Recording {
 }
 
 impl ScenarioHistory {
-    pub fn new(simulator: &Simulator) -> Arc<Self> {
+    pub(crate) fn new(simulator: &Simulator) -> Arc<Self> {
         Arc::new(Self {
             simulator: simulator.clone(),
             recording: Mutex::default(),
         })
     }
 
-    pub fn take_events(&self) -> Vec<Event> {
+    pub(crate) fn take_events(&self) -> Vec<Event> {
         std::mem::take(&mut self.lock().events)
     }
 
-    pub fn invoked(&self, node: NodeId, function: &str, input: Value) {
+    pub(crate) fn invoked(&self, node: NodeId, function: &str, input: Value) {
         let process = self.process_of(node);
         let function = function.to_owned();
         self.record(|seq, time_ns| {
@@ -51,7 +51,7 @@ impl ScenarioHistory {
     }
 
     /// Ends the request to `node`.
-    pub fn completed(&self, node: NodeId, access: Access, result: Result<Value, &Failure>) {
+    pub(crate) fn completed(&self, node: NodeId, access: Access, result: Result<Value, &Failure>) {
         let process = self.process_of(node);
         let result = result.map_err(|failure| classify(access, failure));
         if matches!(result, Err(Classified::Info(_))) {
@@ -75,7 +75,7 @@ impl ScenarioHistory {
     }
 
     /// Records the scenario's only fault, which lasts to its end.
-    pub fn fault_started(&self, fault: &Fault, nodes: &[NodeId], detail: &str) {
+    pub(crate) fn fault_started(&self, fault: &Fault, nodes: &[NodeId], detail: &str) {
         for action in [NemesisAction::Start, NemesisAction::Effective] {
             self.record(|seq, time_ns| {
                 Event::Nemesis(NemesisEvent {

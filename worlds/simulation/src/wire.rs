@@ -9,11 +9,11 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use tribunal_store::service::{ApiError, Code};
 
 /// Checks that the node is reachable; the response is empty. Stands for opening a TCP connection.
-pub const CONNECT: &str = "tribunal/connect";
+pub(crate) const CONNECT: &str = "tribunal/connect";
 
 /// A request in encoded form.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Request {
+pub(crate) struct Request {
     /// The operation's number in the nodes' events; 0 for none.
     pub operation: u64,
     /// The client's timeout.
@@ -24,7 +24,7 @@ pub struct Request {
 
 impl Request {
     /// Encodes the request.
-    pub fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let mut bytes = BytesMut::with_capacity(16 + self.message.len());
         bytes.put_u64_le(self.operation);
         bytes.put_u64_le(u64::try_from(self.within.as_nanos()).unwrap_or(u64::MAX));
@@ -33,7 +33,7 @@ impl Request {
     }
 
     /// Decodes a request; none if there are too few bytes.
-    pub fn decode(mut bytes: Bytes) -> Option<Self> {
+    pub(crate) fn decode(mut bytes: Bytes) -> Option<Self> {
         (bytes.len() >= 16).then(|| Self {
             operation: bytes.get_u64_le(),
             within: Duration::from_nanos(bytes.get_u64_le()),
@@ -43,7 +43,7 @@ impl Request {
 }
 
 /// Encodes a response.
-pub fn encode_answer(answer: Result<Bytes, ApiError>) -> Bytes {
+pub(crate) fn encode_answer(answer: Result<Bytes, ApiError>) -> Bytes {
     let length = answer.as_ref().map_or_else(|error| 4 + error.text.len(), Bytes::len);
     let mut bytes = BytesMut::with_capacity(1 + length);
     match answer {
@@ -61,7 +61,7 @@ pub fn encode_answer(answer: Result<Bytes, ApiError>) -> Bytes {
 }
 
 /// Decodes a response; none if the bytes are not a valid response.
-pub fn decode_answer(mut bytes: Bytes) -> Option<Result<Bytes, ApiError>> {
+pub(crate) fn decode_answer(mut bytes: Bytes) -> Option<Result<Bytes, ApiError>> {
     match bytes.try_get_u8().ok()? {
         0 => Some(Ok(bytes)),
         1 => {

@@ -10,7 +10,7 @@ use super::{Entry, initial};
 use crate::spec::Spec;
 
 /// Maximum number of entries for [`try_every_order`]: 9! is 362,880 orders.
-pub const EVERY_ORDER_MAX: usize = 9;
+pub(crate) const EVERY_ORDER_MAX: usize = 9;
 
 /// Returns whether some order explains the entries, by trying every one.
 pub fn try_every_order<S: Spec>(entries: &[Entry<S>]) -> bool {
@@ -18,7 +18,7 @@ pub fn try_every_order<S: Spec>(entries: &[Entry<S>]) -> bool {
 }
 
 /// Does the same for an object that was in state `start` before them.
-pub fn try_every_order_from<S: Spec>(start: &S, entries: &[Entry<S>]) -> bool {
+pub(crate) fn try_every_order_from<S: Spec>(start: &S, entries: &[Entry<S>]) -> bool {
     assert!(
         entries.len() <= EVERY_ORDER_MAX,
         "{} entries have too many orders",
@@ -54,14 +54,18 @@ pub fn by_sets<S: Spec>(entries: &[Entry<S>], configurations_max: usize) -> Opti
 }
 
 /// Does the same for an object that was in state `start` before them.
-pub fn by_sets_from<S: Spec>(start: &S, entries: &[Entry<S>], configurations_max: usize) -> Option<bool> {
+pub(crate) fn by_sets_from<S: Spec>(start: &S, entries: &[Entry<S>], configurations_max: usize) -> Option<bool> {
     let walk = ExhaustiveSearch::new(start, entries, configurations_max)?;
     Some(walk.complete)
 }
 
 /// Returns the longest legal order of the entries on an object that was in state `start` before them, or one of
 /// several; `None` if there are too many to visit.
-pub fn longest_legal_order<S: Spec>(start: &S, entries: &[Entry<S>], configurations_max: usize) -> Option<Vec<usize>> {
+pub(crate) fn longest_legal_order<S: Spec>(
+    start: &S,
+    entries: &[Entry<S>],
+    configurations_max: usize,
+) -> Option<Vec<usize>> {
     let walk = ExhaustiveSearch::new(start, entries, configurations_max)?;
     let mut order = Vec::new();
     let mut at = walk.last;

@@ -40,13 +40,13 @@ pub enum CertificateError {
     Illegal(u32),
 }
 
-/// An order that was replayed. Only [`Linearization::new`] creates one, so it need not be replayed again.
+/// An order that was replayed. Only `Linearization::new` creates one, so it need not be replayed again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Linearization(Vec<u32>);
 
 impl Linearization {
     /// Returns `order` if it is a linearization of `entries`.
-    pub fn new<S: Spec, E: Borrow<Entry<S>>>(entries: &[E], order: Vec<u32>) -> Result<Self, CertificateError> {
+    pub(crate) fn new<S: Spec, E: Borrow<Entry<S>>>(entries: &[E], order: Vec<u32>) -> Result<Self, CertificateError> {
         verify(entries, &order).map(|()| Self(order))
     }
 }

@@ -36,7 +36,7 @@ const OPEN_MAX: usize = 128;
 
 /// Steps for each operation that the walk has linearized, and for each that it is expected to linearize next. A search
 /// takes as long to prepare itself.
-pub const STEPS_EACH: usize = 8;
+pub(crate) const STEPS_EACH: usize = 8;
 
 /// The number of operations that the walk is expected to linearize when it has not begun.
 const INITIAL_PROGRESS: usize = 128;

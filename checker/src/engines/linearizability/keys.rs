@@ -14,7 +14,7 @@ const SHARED_FROM: usize = 1 << 14;
 const PARTS_MAX: usize = 4;
 
 /// Returns the number of processors. Finding out takes as long as reading thousands of operations, so it is done once.
-pub fn cpu_count() -> usize {
+pub(crate) fn cpu_count() -> usize {
     static PROCESSORS: LazyLock<usize> = LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from));
     *PROCESSORS
 }
@@ -29,7 +29,7 @@ fn chunk_length(operations: usize) -> usize {
 }
 
 /// Calls `read` for all parts of a history in parallel, each with the index where it begins.
-pub fn map_chunks_in_parallel<'a, T: Sync, R: Send>(
+pub(crate) fn map_chunks_in_parallel<'a, T: Sync, R: Send>(
     history: &'a [T],
     read: impl Fn(usize, &'a [T]) -> R + Sync,
 ) -> Vec<R> {

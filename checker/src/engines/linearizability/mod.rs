@@ -14,7 +14,7 @@
 //! both, and by then the register holds 1.
 //!
 //! Each engine is a module. [`zones`], [`queues`] and `chain` decide at once what meets their preconditions, [`greedy`] tries
-//! the greedy linearization, [`wgl`] searches the rest, and [`rounds`] shares a budget among the searches of all
+//! the greedy linearization, `wgl` searches the rest, and [`rounds`] shares a budget among the searches of all
 //! partitions. [`elements`], [`prefix_conflict`] and [`window`] refute a history by a part of it. The results are not
 //! trusted: [`certificate`] replays an order, and [`brute`] checks small counterexamples again.
 
@@ -32,12 +32,13 @@ pub mod prefix_conflict;
 pub mod queues;
 pub mod revision_order;
 pub mod rounds;
-pub mod wgl;
+pub(crate) mod wgl;
 pub mod window;
 pub mod zones;
 
 pub use crate::spec::entry::{Entry, Partition};
-pub use certificate::{CertificateError, Linearization, verify};
+pub use certificate::verify;
+pub(crate) use certificate::{CertificateError, Linearization};
 pub use keys::by_key;
 pub use wgl::Wgl;
 

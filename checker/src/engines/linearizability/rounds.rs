@@ -108,7 +108,7 @@ pub enum Engine {
     Elements,
     /// The greedy linearization ([`greedy`]).
     Greedy,
-    /// The depth-first search ([`super::wgl`]).
+    /// The depth-first search (`wgl`).
     DepthFirst,
 }
 

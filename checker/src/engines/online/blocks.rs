@@ -7,7 +7,7 @@
 
 /// The blocks of one key. Moments are defined as in [`key`](super::key).
 #[derive(Clone, Debug, Default)]
-pub struct ValueBlocks {
+pub(crate) struct ValueBlocks {
     /// The blocks that may still matter, sorted by their first ends.
     blocks: Vec<ValueBlock>,
     /// The number of the first block in `blocks`.
@@ -24,7 +24,7 @@ struct ValueBlock {
 
 /// The blocks that no operation can join without a conflict, as of some moment.
 #[derive(Clone, Copy, Debug)]
-pub struct ClosedBlocks {
+pub(crate) struct ClosedBlocks {
     /// The maximum last call of all blocks with a first end before the moment, and the index of that block.
     furthest: (u64, usize),
     /// The maximum last call of the other blocks.
@@ -34,7 +34,7 @@ pub struct ClosedBlocks {
 impl ValueBlocks {
     /// Adds a block whose first end is now and whose last call is before that, so that it has no conflict. Returns its
     /// number.
-    pub fn start_block(&mut self, now: u64, last_call: u64) -> u64 {
+    pub(crate) fn start_block(&mut self, now: u64, last_call: u64) -> u64 {
         let furthest = self.blocks.last().map_or(0, |last| last.furthest);
         self.blocks.push(ValueBlock {
             first_end: now,
@@ -46,7 +46,7 @@ impl ValueBlocks {
 
     /// Adds an operation that was called at `call` to a block. Returns whether the block is in conflict with another
     /// one.
-    pub fn add_and_detect_conflict(&mut self, number: u64, call: u64) -> bool {
+    pub(crate) fn add_and_detect_conflict(&mut self, number: u64, call: u64) -> bool {
         let index = self.index_of(number);
         let ValueBlock {
             first_end, last_call, ..
@@ -74,7 +74,7 @@ impl ValueBlocks {
 
     /// Returns the blocks that are dead if every operation that ends later was called at `watermark` or later: another
     /// block has its first end before that, and its last call after the first end of this one.
-    pub fn closed_blocks(&self, watermark: u64) -> ClosedBlocks {
+    pub(crate) fn closed_blocks(&self, watermark: u64) -> ClosedBlocks {
         let mut dead = ClosedBlocks {
             furthest: (0, usize::MAX),
             second: 0,
@@ -92,7 +92,7 @@ impl ValueBlocks {
     }
 
     /// Returns whether the block with this number is dead.
-    pub fn is_closed(&self, number: u64, dead: &ClosedBlocks) -> bool {
+    pub(crate) fn is_closed(&self, number: u64, dead: &ClosedBlocks) -> bool {
         self.is_closed_at(self.index_of(number), dead)
     }
 
@@ -106,7 +106,7 @@ impl ValueBlocks {
     }
 
     /// Drops the oldest dead blocks. Those after a live one are few: they were open at its first end.
-    pub fn drop_closed_blocks(&mut self, dead: &ClosedBlocks) {
+    pub(crate) fn drop_closed_blocks(&mut self, dead: &ClosedBlocks) {
         let count = (0..self.blocks.len())
             .take_while(|index| self.is_closed_at(*index, dead))
             .count();

@@ -47,7 +47,7 @@ const PAST_MAX: usize = 1 << 8;
 
 /// One object with all of its possible configurations.
 #[derive(Clone, Debug)]
-pub struct Configurations {
+pub(crate) struct Configurations {
     all: Vec<Configuration>,
     /// Operations that began and have not ended, sorted by their ends.
     open: Vec<OpenOperation>,
@@ -140,7 +140,7 @@ impl ClosureSearch {
 
 impl Configurations {
     /// Handles the end of the operation that was called at `call`: every configuration must have it linearized.
-    pub fn on_operation_ended(&mut self, call: u64) -> Result<(), StopReason> {
+    pub(crate) fn on_operation_ended(&mut self, call: u64) -> Result<(), StopReason> {
         let ended = self
             .open
             .iter()
@@ -396,7 +396,7 @@ impl Configurations {
 
     /// Returns the state, with the calls of the operations that are not linearized in it, if there is only one possible
     /// configuration.
-    pub fn sole_configuration(&self) -> Option<(&Erased, Vec<u64>)> {
+    pub(crate) fn sole_configuration(&self) -> Option<(&Erased, Vec<u64>)> {
         let [one] = &self.all[..] else { return None };
         let open = self.open.iter().filter(|open| one.linearized & open.bit == 0);
         let indeterminate = self.indeterminate.iter().flat_map(|group| &group.calls);

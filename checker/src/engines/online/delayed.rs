@@ -21,7 +21,7 @@ use crate::spec::{Erased, Spec};
 use crate::verdict::CheckError;
 
 /// One object, which receives its events in order: each operation when it begins, with its outcome.
-pub trait ObjectChecker: Clone + Send {
+pub(crate) trait ObjectChecker: Clone + Send {
     /// The part that is kept while no operation is open or indeterminate, so that many objects take little memory.
     type Rest: Clone + PartialEq + Send;
 
@@ -59,7 +59,7 @@ const OBJECTS_MAX: usize = 1 << 23;
 
 /// Follows all objects of a history, each as a `T`.
 #[derive(Clone)]
-pub struct DelayedChecker<T: ObjectChecker> {
+pub(crate) struct DelayedChecker<T: ObjectChecker> {
     reader: &'static dyn Reader,
     objects: FastHashMap<Box<str>, ObjectSlot<T, T::Rest>>,
     /// Number of objects at which to look again for those that can be dropped.
@@ -108,7 +108,7 @@ enum ObjectSlot<T, R> {
 
 impl<T: ObjectChecker> DelayedChecker<T> {
     /// Creates a follower for a new history of the specification of this reader.
-    pub fn new(reader: &'static dyn Reader) -> Self {
+    pub(crate) fn new(reader: &'static dyn Reader) -> Self {
         Self {
             reader,
             objects: FastHashMap::default(),

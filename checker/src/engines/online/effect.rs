@@ -5,7 +5,7 @@ use crate::spec::words::{Request, Response};
 
 /// The effect of an operation on a register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RegisterEffect {
+pub(crate) enum RegisterEffect {
     /// Observes this value and leaves it unchanged.
     Holds(ValueId),
     /// Observes another value than this one and leaves it unchanged.
@@ -26,7 +26,7 @@ pub enum RegisterEffect {
 impl RegisterEffect {
     /// Returns the effect of this request with this response. None if no register can respond like this.
     #[inline]
-    pub fn from_response(request: Request<ValueId>, response: Response<ValueId>) -> Option<Self> {
+    pub(crate) fn from_response(request: Request<ValueId>, response: Response<ValueId>) -> Option<Self> {
         match (request, response) {
             (Request::Read, Response::Value(value)) => Some(Self::Holds(value)),
             (Request::Write(value), Response::Written) => Some(Self::Writes(value)),
@@ -45,7 +45,7 @@ impl RegisterEffect {
     }
 
     /// Returns the value of a register that held `held` after this effect; none if the effect is not possible there.
-    pub fn value_after(self, held: ValueId) -> Option<ValueId> {
+    pub(crate) fn value_after(self, held: ValueId) -> Option<ValueId> {
         match self {
             Self::Holds(value) => (held == value).then_some(held),
             Self::Differs(value) => (held != value).then_some(held),
@@ -56,17 +56,17 @@ impl RegisterEffect {
     }
 
     /// Returns whether the effect leaves the register unchanged.
-    pub fn is_read(self) -> bool {
+    pub(crate) fn is_read(self) -> bool {
         matches!(self, Self::Holds(_) | Self::Differs(_))
     }
 
     /// Returns whether the effect depends on the previous value.
-    pub fn depends_on_value(self) -> bool {
+    pub(crate) fn depends_on_value(self) -> bool {
         !matches!(self, Self::Writes(_) | Self::Deletes)
     }
 
     /// Returns the previous value of the register, if it is known.
-    pub fn observed_value(self) -> Option<ValueId> {
+    pub(crate) fn observed_value(self) -> Option<ValueId> {
         match self {
             Self::Holds(value) | Self::Swaps { from: value, .. } => Some(value),
             Self::Differs(_) | Self::Writes(_) | Self::Deletes => None,
@@ -76,7 +76,7 @@ impl RegisterEffect {
 
 /// Returns the value that a request may set, and before it the expected value, if there is one.
 #[inline]
-pub fn possible_write(request: Request<ValueId>) -> Option<(Option<ValueId>, ValueId)> {
+pub(crate) fn possible_write(request: Request<ValueId>) -> Option<(Option<ValueId>, ValueId)> {
     match request {
         Request::Read => None,
         Request::Write(value) => Some((None, value)),

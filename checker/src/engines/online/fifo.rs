@@ -25,7 +25,7 @@ use crate::spec::{Erased, Passage, Spec};
 
 /// The queue, with the operations that wait for its values.
 #[derive(Clone, Debug, Default)]
-pub struct FifoChecker {
+pub(crate) struct FifoChecker {
     /// Values that were requested to go in and have not come out.
     values: Backlog,
     /// Open dequeues whose value could not come out yet.

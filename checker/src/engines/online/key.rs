@@ -26,7 +26,7 @@ use crate::engines::linearizability::FastHashMap;
 
 /// The reason why a key is no longer followed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StopReason {
+pub(crate) enum StopReason {
     /// The key is violated.
     Violated(Reason),
     /// The key cannot be checked, for example because values repeat.
@@ -76,7 +76,7 @@ type RequestedValues = FastHashMap<ValueId, RequestedValue>;
 
 /// A key that is followed. Moments are positions in the run's order plus one, so that 0 is before all of them.
 #[derive(Clone, Debug)]
-pub struct KeyZoneChecker {
+pub(crate) struct KeyZoneChecker {
     /// Values that took effect and may be seen again, and those that open operations request.
     values: RequestedValues,
     /// Values of indeterminate operations that were not seen.
@@ -112,12 +112,12 @@ impl Default for KeyZoneChecker {
 
 impl KeyZoneChecker {
     /// Returns the number of values in memory.
-    pub fn retained_count(&self) -> usize {
+    pub(crate) fn retained_count(&self) -> usize {
         self.values.len() + self.indeterminate.len()
     }
 
     /// Handles a call that may set `to`, whatever the value is, or if it is `from`.
-    pub fn on_write_invoked(&mut self, call: u64, from: Option<ValueId>, to: ValueId) -> Result<(), StopReason> {
+    pub(crate) fn on_write_invoked(&mut self, call: u64, from: Option<ValueId>, to: ValueId) -> Result<(), StopReason> {
         if self.indeterminate.contains_key(&to) {
             return Err(StopReason::GivenUp);
         }
@@ -131,7 +131,7 @@ impl KeyZoneChecker {
     }
 
     /// Handles the end of the operation that was called at `call` and did not set `to`.
-    pub fn on_write_failed(&mut self, call: u64, to: ValueId) -> Result<(), StopReason> {
+    pub(crate) fn on_write_failed(&mut self, call: u64, to: ValueId) -> Result<(), StopReason> {
         match self.values.entry(to) {
             Entry::Occupied(requested) if requested.get().call == call && requested.get().made.is_none() => {
                 requested.remove();
@@ -143,7 +143,7 @@ impl KeyZoneChecker {
     }
 
     /// Handles the end of the operation that was called at `call` if it is not known whether it set `to`.
-    pub fn on_write_indeterminate(&mut self, call: u64, to: ValueId) {
+    pub(crate) fn on_write_indeterminate(&mut self, call: u64, to: ValueId) {
         if let Entry::Occupied(requested) = self.values.entry(to)
             && requested.get().call == call
             && requested.get().made.is_none()
@@ -153,7 +153,7 @@ impl KeyZoneChecker {
     }
 
     /// Handles the end of the operation that was called at `call`, and set `value` if `is_maker` or else observed it.
-    pub fn on_operation_succeeded(
+    pub(crate) fn on_operation_succeeded(
         &mut self,
         call: u64,
         now: u64,
@@ -248,7 +248,7 @@ impl KeyZoneChecker {
 
     /// Drops dead values from time to time. Every operation that ends later was called at `watermark` or after it.
     #[inline]
-    pub fn prune_dead_values(&mut self, watermark: u64) {
+    pub(crate) fn prune_dead_values(&mut self, watermark: u64) {
         if self.values.len() >= self.sweep_at {
             self.forget_before(watermark);
         }

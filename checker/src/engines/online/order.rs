@@ -29,7 +29,7 @@ use crate::spec::words::Request;
 
 /// A key that is followed by revisions. Moments are positions in the run's order.
 #[derive(Clone, Debug)]
-pub struct RevisionOrderChecker {
+pub(crate) struct RevisionOrderChecker {
     /// The value of the key after all final operations.
     held: ValueId,
     /// Open operations, sorted by their calls.
@@ -81,12 +81,12 @@ impl Default for RevisionOrderChecker {
 
 impl RevisionOrderChecker {
     /// Returns the number of operations in memory that are not open.
-    pub fn retained_count(&self) -> usize {
+    pub(crate) fn retained_count(&self) -> usize {
         self.waiting.len() + self.indeterminate_count
     }
 
     /// Handles a request at `call`.
-    pub fn on_invocation(&mut self, call: u64, request: Request<ValueId>) {
+    pub(crate) fn on_invocation(&mut self, call: u64, request: Request<ValueId>) {
         assert!(
             self.open.last().is_none_or(|last| last.call < call),
             "calls come in their order"
@@ -96,7 +96,7 @@ impl RevisionOrderChecker {
     }
 
     /// Handles the end of the operation that was called at `call` and had this effect.
-    pub fn on_response(
+    pub(crate) fn on_response(
         &mut self,
         call: u64,
         effect: RegisterEffect,
@@ -123,20 +123,20 @@ impl RevisionOrderChecker {
     }
 
     /// Handles the end of the operation that was called at `call` and failed.
-    pub fn on_failure(&mut self, call: u64) -> Result<(), StopReason> {
+    pub(crate) fn on_failure(&mut self, call: u64) -> Result<(), StopReason> {
         self.close_operation(call);
         self.replay_up_to(self.finalized_revision())
     }
 
     /// Handles the end of the operation that was called at `call` and is indeterminate.
-    pub fn on_indeterminate(&mut self, call: u64) -> Result<(), StopReason> {
+    pub(crate) fn on_indeterminate(&mut self, call: u64) -> Result<(), StopReason> {
         let open = self.close_operation(call);
         self.add_indeterminate(open);
         self.replay_up_to(self.finalized_revision())
     }
 
     /// Returns whether the order explains everything if the history ends here.
-    pub fn is_valid_if_history_ends(&self) -> bool {
+    pub(crate) fn is_valid_if_history_ends(&self) -> bool {
         if self.waiting.is_empty() {
             return true;
         }

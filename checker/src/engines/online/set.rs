@@ -18,7 +18,7 @@ use crate::spec::set::{Op, Ret};
 
 /// The set, with the operations that may change it.
 #[derive(Clone, Debug, Default)]
-pub struct GrowOnlySet {
+pub(crate) struct GrowOnlySet {
     held: HashSet<Value>,
     /// Elements that were requested to be added and not seen yet.
     requested: HashSet<Value>,

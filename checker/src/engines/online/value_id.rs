@@ -11,7 +11,7 @@ use crate::spec::fingerprint_of;
 /// The id of a value. Null and numbers are stored as they are; any other value is a 127-bit hash, which two different
 /// values share with a probability of about 2^-127.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ValueId {
+pub(crate) struct ValueId {
     /// The type of the value, or the upper bits of its hash, with the highest bit set.
     kind: NonZeroU64,
     bits: u64,
@@ -22,14 +22,14 @@ impl ValueId {
     const IS_HASH: NonZeroU64 = NonZeroU64::new(1 << 63).unwrap();
 
     /// The id of null.
-    pub const NULL: Self = Self {
+    pub(crate) const NULL: Self = Self {
         kind: NonZeroU64::new(1).unwrap(),
         bits: 0,
     };
 
     /// Returns the id of a value.
     #[inline(always)]
-    pub fn from_value(value: ValueView<'_>) -> Self {
+    pub(crate) fn from_value(value: ValueView<'_>) -> Self {
         match value {
             ValueView::Null => Self::NULL,
             ValueView::Int(number) => Self {
@@ -56,7 +56,7 @@ impl ValueId {
 
     /// Returns the value, if the id holds it.
     #[inline]
-    pub fn to_value(self) -> Option<Value> {
+    pub(crate) fn to_value(self) -> Option<Value> {
         match self.kind {
             _ if self == Self::NULL => Some(Value::Null),
             Self::IS_INT => Some(Value::Int(self.bits as i64)),

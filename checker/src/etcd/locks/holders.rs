@@ -41,7 +41,7 @@ pub(super) struct Holders<'a> {
 
 impl<'a> Holders<'a> {
     /// Finds the holders of each lock. `changes` has the writes to guarded keys, by the index of their operation.
-    pub fn new(
+    pub(crate) fn new(
         operations: &'a [Operation],
         changes: &BTreeMap<usize, GuardedChange<'a>>,
         clock_faults: &'a Periods,
@@ -113,7 +113,7 @@ impl<'a> Holders<'a> {
     }
 
     /// Returns the number of times that a lock was granted, and how many of those grants followed another one.
-    pub fn grant_and_handover_counts(&self) -> (usize, usize) {
+    pub(crate) fn grant_and_handover_counts(&self) -> (usize, usize) {
         let names: BTreeSet<&str> = self.all.iter().map(|holder| holder.name).collect();
         (self.all.len(), self.all.len() - names.len())
     }
@@ -159,7 +159,7 @@ impl<'a> Holders<'a> {
     }
 
     /// Returns an anomaly for each holder that was granted a lock while another one held it.
-    pub fn find_overlapping_holders(&self) -> Vec<Anomaly> {
+    pub(crate) fn find_overlapping_holders(&self) -> Vec<Anomaly> {
         let mut by_grant: Vec<&Holder> = self.all.iter().collect();
         by_grant.sort_by_key(|holder| self.operations[holder.lock].completed);
         // By name: the earlier holders that cannot have lost the lock yet.

@@ -38,7 +38,7 @@ pub(crate) struct Compactions {
 }
 
 impl Compactions {
-    pub fn from_history(history: &History<'_>) -> Self {
+    pub(crate) fn from_history(history: &History<'_>) -> Self {
         let mut done = Vec::new();
         let mut begun = Vec::new();
         for one in &history.compactions {
@@ -82,12 +82,12 @@ impl Compactions {
     }
 
     /// Returns the revision before which everything had been compacted by a sequence number.
-    pub fn certainly_compacted_by(&self, seq: u64) -> u64 {
+    pub(crate) fn certainly_compacted_by(&self, seq: u64) -> u64 {
         self.done.max_before(seq).unwrap_or(0)
     }
 
     /// Returns the revision before which everything may have been compacted by a sequence number.
-    pub fn possibly_compacted_by(&self, seq: u64) -> u64 {
+    pub(crate) fn possibly_compacted_by(&self, seq: u64) -> u64 {
         self.begun.max_before(seq).unwrap_or(0)
     }
 }

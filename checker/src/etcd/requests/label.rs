@@ -38,7 +38,7 @@ fn format_responses(ret: &TxnRet) -> Vec<String> {
         Answer::Range { kvs, .. } if !kvs.is_empty() => vec![format_kvs(kvs)],
         Answer::Range { count, .. } => match count {
             None | Some(0) => vec!["nothing".to_owned()],
-            Some(count) => vec![format!("{count}", count = plural(count, "key"))],
+            Some(count) => vec![plural(count, "key").to_string()],
         },
         Answer::Put { prev: Some(Some(kv)) } => vec![format!(
             "was {}",

@@ -188,7 +188,7 @@ pub(crate) enum Decision {
 
 impl Decision {
     /// Returns the violation, if there is one.
-    pub fn violation(&self) -> Option<&Anomaly> {
+    pub(crate) fn violation(&self) -> Option<&Anomaly> {
         match self {
             Self::Violation(anomaly) => Some(anomaly),
             Self::Valid(_) | Self::Unknown(_) => None,
@@ -238,7 +238,11 @@ pub(crate) struct History<'a> {
 
 impl<'a> History<'a> {
     /// Parses the requests of a history.
-    pub fn new(events: &'a [Event], operations: &'a [Operation], format: RequestFormat) -> Result<Self, CheckError> {
+    pub(crate) fn new(
+        events: &'a [Event],
+        operations: &'a [Operation],
+        format: RequestFormat,
+    ) -> Result<Self, CheckError> {
         let mut history = Self {
             format,
             changes: Vec::new(),
@@ -311,7 +315,7 @@ impl<'a> History<'a> {
     }
 
     /// Checks the requests against the model. They must be all that changed the store.
-    pub fn check_against_model(&self, unchanged: &IsKeyUnchanged<'_>, options: &Options) -> Decision {
+    pub(crate) fn check_against_model(&self, unchanged: &IsKeyUnchanged<'_>, options: &Options) -> Decision {
         let wrong = Decision::Violation;
         if let Some(broken) = self.find_effect_of_rejected_request() {
             return wrong(broken);

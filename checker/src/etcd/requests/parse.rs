@@ -142,8 +142,8 @@ fn parse_request(function: &str, input: &Value, depth: usize) -> Option<Request>
                 (false, false) if lease == 0 => Request::Put { key, value, lease },
                 (keeps_value, keeps_lease) => Request::Edit {
                     key,
-                    value: Some(value).filter(|_| !keeps_value),
-                    lease: Some(lease).filter(|_| !keeps_lease),
+                    value: (!keeps_value).then_some(value),
+                    lease: (!keeps_lease).then_some(lease),
                 },
             }
         }

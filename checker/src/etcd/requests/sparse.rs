@@ -36,7 +36,7 @@ struct LastKnownState<'a> {
 
 impl History<'_> {
     /// Returns the first violation among these requests. Without revisions, only unwritten values are found.
-    pub fn find_sparse_history_violation(&self) -> Option<Anomaly> {
+    pub(crate) fn find_sparse_history_violation(&self) -> Option<Anomaly> {
         if let Some(anomaly) = self.find_effect_of_rejected_request() {
             return Some(anomaly);
         }

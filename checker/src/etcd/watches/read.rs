@@ -34,7 +34,7 @@ const DEPTH_MAX: usize = 16;
 
 /// A change of a key, as far as it is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KnownChange {
+pub(crate) struct KnownChange {
     /// The new value; none for a delete.
     pub value: Option<Value>,
     /// Index of the operation that shows it.
@@ -43,7 +43,7 @@ pub struct KnownChange {
 
 /// All known changes of keys.
 #[derive(Debug, Default)]
-pub struct KnownChanges {
+pub(crate) struct KnownChanges {
     /// The changes, by key and by revision.
     keys: BTreeMap<String, BTreeMap<i64, KnownChange>>,
     /// Revisions of which every change is known, with the operation that made them and the keys that it changed.
@@ -54,7 +54,7 @@ pub struct KnownChanges {
 
 /// All keys of a range at a revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RangeSnapshot {
+pub(crate) struct RangeSnapshot {
     /// Index of the operation that shows it.
     pub operation: usize,
     /// The range.
@@ -67,7 +67,7 @@ pub struct RangeSnapshot {
 
 /// A key or a range of keys, as in a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Range {
+pub(crate) struct Range {
     /// The key, or the first of the range.
     pub key: String,
     /// The end of the range, exclusive; empty for a single key, `\0` for all following keys.
@@ -76,7 +76,7 @@ pub struct Range {
 
 impl Range {
     /// Returns whether the range contains a key.
-    pub fn contains(&self, key: &str) -> bool {
+    pub(crate) fn contains(&self, key: &str) -> bool {
         match self.end.as_str() {
             "" => key == self.key,
             "\0" => key >= self.key.as_str(),
@@ -87,12 +87,12 @@ impl Range {
 
 impl KnownChanges {
     /// Returns the change of a key at a revision.
-    pub fn change_at(&self, key: &str, revision: i64) -> Option<&KnownChange> {
+    pub(crate) fn change_at(&self, key: &str, revision: i64) -> Option<&KnownChange> {
         self.keys.get(key)?.get(&revision)
     }
 
     /// Returns the changes in a range of keys at the revisions `from` to `to`, in order of the keys.
-    pub fn changes_in_range<'a>(
+    pub(crate) fn changes_in_range<'a>(
         &'a self,
         range: &'a Range,
         from: i64,
@@ -108,14 +108,14 @@ impl KnownChanges {
     }
 
     /// Returns the first change of a key between two revisions, if it is known.
-    pub fn first_change_between(&self, key: &str, after: i64, before: i64) -> Option<(i64, &KnownChange)> {
+    pub(crate) fn first_change_between(&self, key: &str, after: i64, before: i64) -> Option<(i64, &KnownChange)> {
         let mut changes = self.keys.get(key)?.range((Excluded(after), Unbounded));
         let (revision, fact) = changes.next()?;
         (*revision < before).then_some((*revision, fact))
     }
 
     /// Returns the last revision before another one at which a key was set to a value, if it is known.
-    pub fn last_revision_with_value(&self, key: &str, value: Option<&Value>, before: i64) -> Option<i64> {
+    pub(crate) fn last_revision_with_value(&self, key: &str, value: Option<&Value>, before: i64) -> Option<i64> {
         let mut changes = self.keys.get(key)?.range(..before).rev();
         changes
             .find(|(_, fact)| fact.value.as_ref() == value)
@@ -123,7 +123,7 @@ impl KnownChanges {
     }
 
     /// Records a change, unless it is known already.
-    pub fn add(&mut self, key: &str, revision: i64, value: Option<Value>, shown_by: usize) {
+    pub(crate) fn add(&mut self, key: &str, revision: i64, value: Option<Value>, shown_by: usize) {
         if revision <= 0 {
             return;
         }
@@ -142,7 +142,7 @@ impl KnownChanges {
 
 /// A key with its value. Numbers that are not recorded are 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kv {
+pub(crate) struct Kv {
     /// The key.
     pub key: String,
     /// The value; none if only the key is known.
@@ -159,7 +159,7 @@ pub struct Kv {
 
 /// An event that a watch received.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WatchEvent {
+pub(crate) struct WatchEvent {
     /// The revision.
     pub revision: i64,
     /// The key.
@@ -176,7 +176,7 @@ pub struct WatchEvent {
 
 impl WatchEvent {
     /// Returns true if the event created the key.
-    pub fn creates_key(&self) -> bool {
+    pub(crate) fn creates_key(&self) -> bool {
         self.version == 1
     }
 }
@@ -190,7 +190,7 @@ impl fmt::Display for WatchEvent {
 
 /// A response to a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Response {
+pub(crate) enum Response {
     /// The events of one response, or of all its fragments.
     Events(Vec<WatchEvent>),
     /// A progress notification: there are no other events up to this revision.
@@ -201,7 +201,7 @@ pub enum Response {
 
 /// A watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Watch {
+pub(crate) struct Watch {
     /// Index of the operation that opened its stream.
     pub operation: usize,
     /// Its ID in the stream.
@@ -234,7 +234,7 @@ pub struct Watch {
 
 impl Watch {
     /// Returns the events in order.
-    pub fn events(&self) -> impl DoubleEndedIterator<Item = &WatchEvent> {
+    pub(crate) fn events(&self) -> impl DoubleEndedIterator<Item = &WatchEvent> {
         self.responses.iter().flat_map(|response| match response {
             Response::Events(events) => events.as_slice(),
             _ => &[],
@@ -242,7 +242,7 @@ impl Watch {
     }
 
     /// Returns the revision up to which the watch claims to have delivered every event.
-    pub fn delivered_revision(&self) -> i64 {
+    pub(crate) fn delivered_revision(&self) -> i64 {
         let last = self
             .events()
             .next_back()
@@ -251,7 +251,7 @@ impl Watch {
     }
 
     /// Returns the revisions of its progress notifications.
-    pub fn progress_revisions(&self) -> impl Iterator<Item = i64> {
+    pub(crate) fn progress_revisions(&self) -> impl Iterator<Item = i64> {
         self.responses.iter().filter_map(|response| match response {
             Response::Progress(revision) => Some(*revision),
             _ => None,
@@ -259,7 +259,7 @@ impl Watch {
     }
 
     /// Returns whether the filters of the watch let a change with this value pass.
-    pub fn passes_filters(&self, value: Option<&Value>) -> bool {
+    pub(crate) fn passes_filters(&self, value: Option<&Value>) -> bool {
         !self.without[usize::from(value.is_none())]
     }
 }
@@ -268,7 +268,9 @@ impl Watch {
 ///
 /// # Errors
 /// Returns an error if an operation is not of this specification.
-pub fn parse_changes_and_watches(operations: &[Operation]) -> Result<(KnownChanges, Vec<Watch>), ParseOperation> {
+pub(crate) fn parse_changes_and_watches(
+    operations: &[Operation],
+) -> Result<(KnownChanges, Vec<Watch>), ParseOperation> {
     let mut known = KnownChanges::default();
     let mut watches = Vec::new();
     for (index, operation) in operations.iter().enumerate() {
@@ -402,7 +404,7 @@ fn record_response_changes(
 }
 
 /// Returns the watches of a stream with their responses. Watches that were never created are left out.
-pub fn parse_stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
+pub(crate) fn parse_stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
     let requested = as_list(operation.input.get("watches")?)?;
     let mut watches: Vec<Option<Watch>> = vec![None; requested.len()];
     for response in as_list(operation.output.get("responses")?)? {
@@ -548,6 +550,6 @@ fn parse_range(input: &Value) -> Option<Range> {
 }
 
 /// Returns the number in a field; 0 if it is absent.
-pub fn number_field(value: &Value, name: &str) -> i64 {
+pub(crate) fn number_field(value: &Value, name: &str) -> i64 {
     value.get(name).and_then(Value::as_int).unwrap_or(0)
 }

@@ -7,7 +7,7 @@ use super::fault_context;
 
 /// A violation, before its operations are drawn.
 #[derive(Clone, Debug)]
-pub struct Anomaly {
+pub(crate) struct Anomaly {
     pub class: AnomalyClass,
     pub key: Option<String>,
     pub sentence: String,
@@ -20,13 +20,13 @@ pub struct Anomaly {
 
 impl Anomaly {
     /// Returns a key that orders anomalies by the moment at which they were complete.
-    pub fn end(&self, operations: &[Operation]) -> Option<Seq> {
+    pub(crate) fn end(&self, operations: &[Operation]) -> Option<Seq> {
         let shown = self.shown.iter().map(|index| &operations[*index]);
         shown.map(|one| one.completed.unwrap_or(one.invoked)).max()
     }
 
     /// Creates an anomaly that the operations with these indexes show.
-    pub fn new(class: AnomalyClass, shown: impl IntoIterator<Item = usize>, sentence: String) -> Self {
+    pub(crate) fn new(class: AnomalyClass, shown: impl IntoIterator<Item = usize>, sentence: String) -> Self {
         Self {
             class,
             key: None,
@@ -38,24 +38,24 @@ impl Anomaly {
     }
 
     /// Sets the key that it concerns.
-    pub fn with_key(self, key: Option<impl ToString>) -> Self {
+    pub(crate) fn with_key(self, key: Option<impl ToString>) -> Self {
         let key = key.map(|key| key.to_string());
         Self { key, ..self }
     }
 
     /// Marks the operation with this index as the one that is at fault.
-    pub fn with_culprit(self, operation: usize, why: String) -> Self {
+    pub(crate) fn with_culprit(self, operation: usize, why: String) -> Self {
         let blamed = Some((operation, why));
         Self { blamed, ..self }
     }
 
     /// Sets whether its operations were confirmed to be illegal in isolation.
-    pub fn with_confirmation(self, is_proved: bool) -> Self {
+    pub(crate) fn with_confirmation(self, is_proved: bool) -> Self {
         Self { is_proved, ..self }
     }
 
     /// Returns the finding, with the faults and leaders of its time. Its operations were chosen from `from` in all.
-    pub fn into_finding(
+    pub(crate) fn into_finding(
         self,
         property: &str,
         events: &[Event],

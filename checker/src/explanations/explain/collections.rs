@@ -8,7 +8,7 @@ use crate::spec::erased::{Entry, Op, Ret};
 use crate::spec::{Class, Erased, Passage, Spec};
 
 /// Returns the story if a value was seen that no one had put in by then, or if one came out more often than it went in.
-pub fn classify_collection_anomaly(case: &ErasedCase<'_>) -> Option<AnomalyPattern> {
+pub(crate) fn classify_collection_anomaly(case: &ErasedCase<'_>) -> Option<AnomalyPattern> {
     let entries = || case.minimal.entries.iter().filter(|entry| entry.is_required());
     let phantom = entries().find_map(|entry| {
         let seen = returned_values(&entry.op, entry.ret.as_ref());

@@ -12,14 +12,14 @@ use crate::spec::{Class, Erased, Spec};
 
 /// The operations of a counterexample and the values that they made.
 #[derive(Debug)]
-pub struct ValueLineage<'a> {
+pub(crate) struct ValueLineage<'a> {
     entries: &'a [Entry],
     initial: Value,
 }
 
 impl<'a> ValueLineage<'a> {
     /// Creates the lineage of these operations.
-    pub fn new(entries: &'a [Entry]) -> Self {
+    pub(crate) fn new(entries: &'a [Entry]) -> Self {
         Self {
             entries,
             initial: initial::<Erased>(entries).value(),
@@ -27,7 +27,7 @@ impl<'a> ValueLineage<'a> {
     }
 
     /// Returns the operations that may have made `value`.
-    pub fn writers_of(&self, value: &Value) -> Vec<&'a Entry> {
+    pub(crate) fn writers_of(&self, value: &Value) -> Vec<&'a Entry> {
         self.entries
             .iter()
             .filter(|entry| entry.class().made() == Some(value))
@@ -35,7 +35,7 @@ impl<'a> ValueLineage<'a> {
     }
 
     /// Returns the only operation that can have made `value`, if there is one and `value` is not the initial one.
-    pub fn sole_writer_of(&self, value: &Value) -> Option<&'a Entry> {
+    pub(crate) fn sole_writer_of(&self, value: &Value) -> Option<&'a Entry> {
         match self.writers_of(value).as_slice() {
             [maker] if *value != self.initial => Some(maker),
             _ => None,
@@ -43,7 +43,7 @@ impl<'a> ValueLineage<'a> {
     }
 
     /// Returns `value`, the value that it replaced, the one before that, and so on, as far as it is certain.
-    pub fn ancestors(&self, value: &Value) -> Vec<Value> {
+    pub(crate) fn ancestors(&self, value: &Value) -> Vec<Value> {
         let mut run = vec![value.clone()];
         while let Some(maker) = self.sole_writer_of(&run[run.len() - 1])
             && let Class::Update { from, .. } = maker.class()
@@ -55,7 +55,7 @@ impl<'a> ValueLineage<'a> {
     }
 
     /// Returns true if `value` was certainly made, and for the last time, before `newer` ended and showed another one.
-    pub fn was_written_before(&self, value: &Value, newer: &Entry) -> bool {
+    pub(crate) fn was_written_before(&self, value: &Value, newer: &Entry) -> bool {
         let makers = self.writers_of(value);
         match makers.as_slice() {
             [] => *value == self.initial,
@@ -74,13 +74,13 @@ impl<'a> ValueLineage<'a> {
     }
 
     /// Returns true if an operation that succeeded observed `value`.
-    pub fn is_observed(&self, value: &Value) -> bool {
+    pub(crate) fn is_observed(&self, value: &Value) -> bool {
         let mut required = self.entries.iter().filter(|entry| entry.is_required());
         required.any(|entry| entry.class().observed() == Some(value))
     }
 
     /// Returns the earliest end and the latest beginning among the operations that show a value of `run`.
-    pub fn held_interval(&self, run: &[Value]) -> Option<HeldInterval<'a>> {
+    pub(crate) fn held_interval(&self, run: &[Value]) -> Option<HeldInterval<'a>> {
         let shows = |entry: &&Entry| {
             let class = entry.class();
             let makes = class.made().is_some_and(|made| run.contains(made));
@@ -104,7 +104,7 @@ impl<'a> ValueLineage<'a> {
 
 /// The time in which a run of values was certainly held: from the end of `early` to the beginning of `late`.
 #[derive(Debug)]
-pub struct HeldInterval<'a> {
+pub(crate) struct HeldInterval<'a> {
     /// The operation that ended first.
     pub early: &'a Entry,
     /// The operation that began last.

@@ -15,7 +15,7 @@ use crate::support::sort::sort_by_number;
 
 /// The anomaly that a counterexample shows. Operations are given by their index in the list of recorded operations.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AnomalyPattern {
+pub(crate) enum AnomalyPattern {
     /// A value was observed that no one could have made by then.
     Phantom {
         /// The operation that observed it, or a value made from it.
@@ -97,7 +97,7 @@ pub enum AnomalyPattern {
 
 /// The fate of the newer value in [`AnomalyPattern::Replaced`], according to the whole history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NewerValueFate {
+pub(crate) enum NewerValueFate {
     /// It was permanently lost.
     Lost,
     /// It was there, but an update was made on the value before it.
@@ -108,7 +108,7 @@ pub enum NewerValueFate {
 
 /// One of two values that contradict each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ContradictingValue {
+pub(crate) struct ContradictingValue {
     /// The value.
     pub value: Value,
     /// An operation that shows that the value had been held.
@@ -122,7 +122,7 @@ pub struct ContradictingValue {
 const OPERATIONS_MAX: usize = 64;
 
 /// Returns the narrowest story that fits, and prefers one that needs no second operation.
-pub fn classify_anomaly(case: &ErasedCase<'_>) -> AnomalyPattern {
+pub(crate) fn classify_anomaly(case: &ErasedCase<'_>) -> AnomalyPattern {
     let mut pattern = find_pattern(case);
 
     // A store that is still down may have the write on its disks.

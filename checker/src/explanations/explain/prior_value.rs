@@ -14,7 +14,7 @@ use crate::spec::erased::Entry;
 ///
 /// An indeterminate write counts only if its value was observed, and then ends with the first operation that observed
 /// it: otherwise no explanation needs it.
-pub fn state_before(case: &ErasedCase<'_>, ids: &[usize]) -> Value {
+pub(crate) fn state_before(case: &ErasedCase<'_>, ids: &[usize]) -> Value {
     let initial = case.initial_value();
     let Some(moment) = ids.iter().map(|&id| case.operations[id].invoked.0).min() else {
         return initial;

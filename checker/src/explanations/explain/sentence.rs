@@ -17,7 +17,12 @@ const LISTED_MAX: usize = 6;
 
 /// Returns the sentence for a pattern. For [`AnomalyPattern::Other`] it says why one of the `blocked` operations does not
 /// fit; their indexes are those in `ids`.
-pub fn describe_anomaly(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocked], ids: &[usize]) -> String {
+pub(crate) fn describe_anomaly(
+    case: &ErasedCase<'_>,
+    story: &AnomalyPattern,
+    blocked: &[Blocked],
+    ids: &[usize],
+) -> String {
     let key = case.describe_key();
     match story {
         AnomalyPattern::Phantom {

@@ -10,7 +10,7 @@ use crate::spec::Class;
 use crate::spec::erased::Entry;
 
 /// Returns the story if a read has a part that no one added, or lacks one.
-pub fn classify_string_anomaly(case: &ErasedCase<'_>) -> Option<AnomalyPattern> {
+pub(crate) fn classify_string_anomaly(case: &ErasedCase<'_>) -> Option<AnomalyPattern> {
     let mut reads: Vec<(&Entry, String)> = case.minimal.entries.iter().filter_map(as_successful_read).collect();
     reads.sort_by_key(|(entry, _)| std::cmp::Reverse(entry.end));
     let phantom = reads.iter().find_map(|(entry, _)| find_phantom_token(case, entry));
@@ -27,7 +27,7 @@ fn as_successful_read(entry: &Entry) -> Option<(&Entry, String)> {
 }
 
 /// Finds a part of what `observer` read that no one had requested to add by its end, or only with a definite failure.
-pub fn find_phantom_token(case: &ErasedCase<'_>, observer: &Entry) -> Option<AnomalyPattern> {
+pub(crate) fn find_phantom_token(case: &ErasedCase<'_>, observer: &Entry) -> Option<AnomalyPattern> {
     let whole = || case.partition.entries.iter().copied();
     let (_, observed) = whole()
         .find(|entry| entry.id == observer.id)

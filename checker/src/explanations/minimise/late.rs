@@ -14,14 +14,14 @@ use crate::spec::erased::Entry;
 
 /// A starting point: the state, and the operations that follow.
 #[derive(Clone, Debug)]
-pub struct SuffixStart {
+pub(crate) struct SuffixStart {
     pub start: Erased,
     pub entries: Vec<Entry>,
 }
 
 /// Returns the last starting points that leave at least `least` entries that certainly changed something: one with any
 /// state, then one with the initial state, as far as there are any. The entries are in order of their calls.
-pub fn suffix_starting_points(entries: &[Entry], least: usize) -> Vec<SuffixStart> {
+pub(crate) fn suffix_starting_points(entries: &[Entry], least: usize) -> Vec<SuffixStart> {
     let fresh: Erased = initial(entries);
     let calls = entries
         .iter()

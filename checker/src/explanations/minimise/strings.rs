@@ -20,7 +20,7 @@ use crate::spec::erased::Entry;
 
 /// Returns the entries with few of their reads, and without most operations whose tokens are not in these. Returns all
 /// of them if any operation is neither a read nor a change of a string.
-pub fn drop_unobserved_writes(prover: &mut IllegalityProver, entries: Vec<Entry>) -> Vec<Entry> {
+pub(crate) fn drop_unobserved_writes(prover: &mut IllegalityProver, entries: Vec<Entry>) -> Vec<Entry> {
     if !entries.iter().all(|entry| is_string_operation(&entry.class())) {
         return entries;
     }
@@ -34,7 +34,7 @@ pub fn drop_unobserved_writes(prover: &mut IllegalityProver, entries: Vec<Entry>
 
 /// Returns the entries with as few of the appended tokens as possible. Returns all of them if the reads cannot be split
 /// into tokens: one token is a prefix of another, or an operation is neither a read nor a change of a string.
-pub fn drop_tokens(prover: &mut IllegalityProver, entries: Vec<Entry>) -> Vec<Entry> {
+pub(crate) fn drop_tokens(prover: &mut IllegalityProver, entries: Vec<Entry>) -> Vec<Entry> {
     let Some(tokens) = StringTokens::from_entries(&entries) else {
         return entries;
     };

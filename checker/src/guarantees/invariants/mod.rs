@@ -57,7 +57,7 @@ pub(crate) struct InvariantResults<'a> {
 
 impl<'a> InvariantResults<'a> {
     /// Records that these operations contradict each other.
-    pub fn record_violation(&mut self, class: AnomalyClass, operations: &[&'a Operation], sentence: String) {
+    pub(crate) fn record_violation(&mut self, class: AnomalyClass, operations: &[&'a Operation], sentence: String) {
         let index = |one: &&Operation| self.operations.partition_point(|other| other.invoked < one.invoked);
         let anomaly = Anomaly::new(class, operations.iter().map(index), sentence);
         self.violations.push(anomaly.with_key(self.key).with_confirmation(true));

@@ -50,7 +50,7 @@ impl TransactionCheck<'_, '_> {
 
     /// Describes a cycle of dependencies.
     pub(super) fn cycle_finding(&self, cycle: &Cycle) -> Finding {
-        self.explain_cycle(cycle, self.model.into(), &[], None)
+        self.explain_cycle(cycle, self.model, &[], None)
     }
 
     /// Describes a violation of read atomic or causal consistency.

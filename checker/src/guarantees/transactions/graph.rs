@@ -19,42 +19,42 @@ use super::groups::GroupedItems;
 /// Kinds of edges.
 pub(crate) mod kind {
     /// The target overwrote what the source wrote.
-    pub const WW: u16 = 1;
+    pub(crate) const WW: u16 = 1;
     /// The target read what the source wrote.
-    pub const WR: u16 = 1 << 1;
+    pub(crate) const WR: u16 = 1 << 1;
     /// The target overwrote what the source read (an anti-dependency).
-    pub const RW: u16 = 1 << 2;
+    pub(crate) const RW: u16 = 1 << 2;
     /// An edge from a helper to which [`RW`] edges lead.
-    pub const RW_ON: u16 = 1 << 3;
+    pub(crate) const RW_ON: u16 = 1 << 3;
     /// An edge from a helper to which [`WW`] edges lead.
-    pub const WW_ON: u16 = 1 << 4;
+    pub(crate) const WW_ON: u16 = 1 << 4;
     /// The source is the previous transaction of the same client.
-    pub const PROCESS: u16 = 1 << 5;
+    pub(crate) const PROCESS: u16 = 1 << 5;
     /// The source ended before the target began. Such edges lead to and from helpers.
-    pub const TIME: u16 = 1 << 6;
+    pub(crate) const TIME: u16 = 1 << 6;
     /// A flag: this edge is only known from real time.
-    pub const BY_TIME: u16 = 1 << 7;
+    pub(crate) const BY_TIME: u16 = 1 << 7;
 
     /// A flag: this edge is only known from the order of a client's own transactions.
-    pub const BY_PROCESS: u16 = 1 << 8;
+    pub(crate) const BY_PROCESS: u16 = 1 << 8;
     /// The source missed a write of the target, and both wrote the key. Under snapshot isolation, the later of two
     /// transactions that write a key has seen the earlier one, so the source is the earlier one.
-    pub const FIRST_WINS: u16 = 1 << 9;
+    pub(crate) const FIRST_WINS: u16 = 1 << 9;
     /// A flag: this edge only exists if each transaction reads from one snapshot.
-    pub const BY_SNAPSHOT: u16 = 1 << 10;
+    pub(crate) const BY_SNAPSHOT: u16 = 1 << 10;
 
     /// A flag: the target saw the write only in a later read, after a different first one. If each transaction reads
     /// from one snapshot, that is an anomaly by itself and says nothing about the order.
-    pub const BY_LATER_READ: u16 = 1 << 12;
+    pub(crate) const BY_LATER_READ: u16 = 1 << 12;
 
     /// All flags.
-    pub const FLAGS: u16 = BY_TIME | BY_PROCESS | BY_SNAPSHOT | BY_LATER_READ;
+    pub(crate) const FLAGS: u16 = BY_TIME | BY_PROCESS | BY_SNAPSHOT | BY_LATER_READ;
 
     /// Any dependency.
-    pub const DEPENDENCIES: u16 = WW | WR | RW | RW_ON | WW_ON;
+    pub(crate) const DEPENDENCIES: u16 = WW | WR | RW | RW_ON | WW_ON;
 
     /// Returns the name of a kind of edge in findings.
-    pub fn name(kind: u16) -> &'static str {
+    pub(crate) fn name(kind: u16) -> &'static str {
         let names = [
             (PROCESS, "session order"),
             (TIME, "real time"),

@@ -82,9 +82,9 @@ impl<'a, 'p> ListObservations<'a, 'p> {
         }
 
         let mut views = vec![KeyView::default(); lists.keys.len()];
-        for operation in 0..parsed.operations.len() {
-            if parsed.operations[operation].ending == Ending::Ok {
-                lists.check_transaction(operation as u32, &mut views, anomalies);
+        for (index, operation) in parsed.operations.iter().enumerate() {
+            if operation.ending == Ending::Ok {
+                lists.check_transaction(index as u32, &mut views, anomalies);
             }
         }
 

@@ -76,7 +76,7 @@ enum StepContent {
 
 impl PackedTransactions {
     /// Creates an empty recording.
-    pub fn new(kind: ObjectKind) -> Self {
+    pub(crate) fn new(kind: ObjectKind) -> Self {
         Self {
             kind,
             keys: Vec::new(),
@@ -90,7 +90,7 @@ impl PackedTransactions {
     }
 
     /// Parses all operations.
-    pub fn from_operations(
+    pub(crate) fn from_operations(
         kind: ObjectKind,
         operations: &[Operation],
         values: &[RecordedValues<'_>],
@@ -106,7 +106,7 @@ impl PackedTransactions {
     }
 
     /// Makes room for this many operations, if the others are like those so far.
-    pub fn reserve(&mut self, operations: usize) {
+    pub(crate) fn reserve(&mut self, operations: usize) {
         let done = self.begins.len();
         let more = |length: usize| (length + length / 8).saturating_mul(operations.saturating_sub(done)) / done;
         // The estimate may be far too high, and the vectors can still grow without it.
@@ -115,7 +115,7 @@ impl PackedTransactions {
     }
 
     /// Adds the next operation, with the steps that it requested.
-    pub fn add_invocation(&mut self, operation: &Operation, input: ValueView<'_>) -> Result<(), ParseOperation> {
+    pub(crate) fn add_invocation(&mut self, operation: &Operation, input: ValueView<'_>) -> Result<(), ParseOperation> {
         let reader = StepParser {
             kind: self.kind,
             operation,
@@ -155,7 +155,7 @@ impl PackedTransactions {
     }
 
     /// Adds the results of the operation at `index`, which succeeded.
-    pub fn add_completion(
+    pub(crate) fn add_completion(
         &mut self,
         index: usize,
         operation: &Operation,
@@ -215,7 +215,7 @@ impl PackedTransactions {
 
     /// Forgets the reads of registers that returned null, or that began before any write of their key had succeeded.
     /// No other read can have seen an initial value, so a violation among the rest holds whatever those values were.
-    pub fn forget_initial_reads(&mut self, operations: &[Operation]) {
+    pub(crate) fn forget_initial_reads(&mut self, operations: &[Operation]) {
         let steps_of = |index: usize| self.begins[index] as usize..self.begins[index + 1] as usize;
         let mut written_by = vec![u64::MAX; self.keys.len()];
         // Operations are in order of invocation, so every write that precedes a read in real time is met before it.
@@ -233,7 +233,7 @@ impl PackedTransactions {
 
     /// Removes the reads that a model does not protect. Repeatable read protects the rows that a range returns, but not the
     /// absence of the others.
-    pub fn allow_phantoms(&mut self, model: Consistency) {
+    pub(crate) fn allow_phantoms(&mut self, model: Consistency) {
         if model != Consistency::RepeatableRead {
             return;
         }
@@ -252,12 +252,12 @@ impl PackedTransactions {
     }
 
     /// Returns the number of different `"key"` fields.
-    pub fn object_count(&self) -> usize {
+    pub(crate) fn object_count(&self) -> usize {
         self.numbers.len()
     }
 
     /// Returns the steps of all operations.
-    pub fn steps(&self) -> impl Iterator<Item = Step<'_>> {
+    pub(crate) fn steps(&self) -> impl Iterator<Item = Step<'_>> {
         self.steps.iter().map(|&PackedStep { key, content }| {
             let elements = match content {
                 StepContent::Write(at) => {
@@ -288,7 +288,7 @@ pub(super) struct StepParser<'a> {
 impl StepParser<'_> {
     /// Returns the error for a malformed input or output.
     #[cold]
-    pub fn parse_error(&self, is_output: bool, expected: &'static str, found: ValueView<'_>) -> ParseOperation {
+    pub(crate) fn parse_error(&self, is_output: bool, expected: &'static str, found: ValueView<'_>) -> ParseOperation {
         let fields = Fields::with_specification_name(self.kind.specification_name(), self.operation);
         let error = match is_output {
             true => fields.wrong_output(expected),

@@ -121,14 +121,14 @@ impl Ret {
 }
 
 /// Erases the specification of an entry.
-pub fn erase<S: Spec>(entry: &super::Entry<S>) -> Entry {
+pub(crate) fn erase<S: Spec>(entry: &super::Entry<S>) -> Entry {
     if let Some(erased) = (entry as &dyn Any).downcast_ref::<Entry>() {
         return erased.clone();
     }
     entry.with_operation((Op::new::<S>(entry.op.clone()), entry.ret.clone().map(Ret::new)))
 }
 
-/// The reverse of [`erase`].
+/// The reverse of `erase`.
 ///
 /// # Panics
 ///

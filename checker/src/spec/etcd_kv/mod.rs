@@ -62,9 +62,11 @@ mod values;
 pub(crate) use range::range_response;
 pub use range::{Order, Range, Select};
 pub(crate) use refusal::RejectionReason;
-pub use small_list::Few;
-pub use txn::{Compare, Comparison, Keys, Target, Txn, TxnRet};
-pub use values::{Values, erasable};
+pub(crate) use small_list::Few;
+pub(crate) use txn::TxnRet;
+pub use txn::{Compare, Comparison, Keys, Target, Txn};
+pub use values::Values;
+pub(crate) use values::erasable;
 
 /// The name of a key. Short names are stored inline, since a long history names its keys millions of times.
 pub type Key = EcoString;

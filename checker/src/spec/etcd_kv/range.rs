@@ -23,7 +23,7 @@ pub struct Range {
     pub serializable: bool,
 }
 
-/// A range with an order, with filters, or without values. Its response is a [`TxnRet`] that holds the response to the
+/// A range with an order, with filters, or without values. Its response is a `TxnRet` that holds the response to the
 /// range, and in `succeeded` whether the limit left out some keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Select {

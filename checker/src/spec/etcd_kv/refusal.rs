@@ -35,13 +35,13 @@ impl RejectionReason {
     ];
 
     /// Returns the refusal that a cause names; none if it depends on anything but keys, such as permissions.
-    pub fn from_cause(cause: &Cause) -> Option<Self> {
+    pub(crate) fn from_cause(cause: &Cause) -> Option<Self> {
         let named = Self::ALL.iter().find(|(_, text)| cause.text.ends_with(text));
         named.map(|(refusal, _)| *refusal)
     }
 
     /// Returns etcd's message.
-    pub fn message(self) -> &'static str {
+    pub(crate) fn message(self) -> &'static str {
         let named = Self::ALL.iter().find(|(refusal, _)| *refusal == self);
         named.expect("each has a text").1
     }

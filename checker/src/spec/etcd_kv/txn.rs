@@ -199,7 +199,7 @@ impl TxnRet {
     }
 
     /// Returns whether the transaction changed anything, and so created a revision.
-    pub fn has_written(&self) -> bool {
+    pub(crate) fn has_written(&self) -> bool {
         self.answers.iter().any(|answer| match answer {
             Answer::Range { .. } => false,
             Answer::Put { .. } => true,

@@ -47,7 +47,7 @@ fn compares_value_or_existence(compare: &Compare) -> bool {
 }
 
 /// Returns whether operations can be checked by [`Values`], and if so, whether each of them concerns one key.
-pub fn erasable(operations: impl IntoIterator<Item = (Op, Option<Ret>)>) -> Option<bool> {
+pub(crate) fn erasable(operations: impl IntoIterator<Item = (Op, Option<Ret>)>) -> Option<bool> {
     let mut is_local = true;
     for (op, ret) in operations {
         if !is_checkable_without_revisions(&op, ret.as_ref()) {

@@ -12,14 +12,14 @@ use crate::verdict::CheckError;
 const WINDOW: usize = 128;
 
 /// A kind of error, with the function that injects it. The function returns `None` if the window has no place for it.
-pub type Injection = (Mutation, fn(&mut [Operation]) -> Option<()>);
+pub(crate) type Injection = (Mutation, fn(&mut [Operation]) -> Option<()>);
 
 /// Returns true if the operations of a window show a violation.
-pub type ViolationCheck<'a> = dyn Fn(&[Operation]) -> Result<bool, CheckError> + 'a;
+pub(crate) type ViolationCheck<'a> = dyn Fn(&[Operation]) -> Result<bool, CheckError> + 'a;
 
 /// Injects errors into up to `each` windows, spread evenly over the positions below `positions`. Returns `None` if a
 /// window is violated without an injected error.
-pub fn measure_in_windows(
+pub(crate) fn measure_in_windows(
     positions: usize,
     each: usize,
     window: &dyn Fn(usize) -> Vec<Operation>,
@@ -55,12 +55,12 @@ pub fn measure_in_windows(
 }
 
 /// Returns the window that contains a position. Windows do not overlap.
-pub fn window_containing(operations: &[Operation], position: usize) -> &[Operation] {
+pub(crate) fn window_containing(operations: &[Operation], position: usize) -> &[Operation] {
     operations.chunks(WINDOW).nth(position / WINDOW).unwrap_or_default()
 }
 
 /// Returns the index of the first successful operation that matches. The first third of the window is skipped, so that
 /// there are operations on both sides of it.
-pub fn find_injection_site(window: &[Operation], matches: impl Fn(&Operation) -> bool) -> Option<usize> {
+pub(crate) fn find_injection_site(window: &[Operation], matches: impl Fn(&Operation) -> bool) -> Option<usize> {
     (window.len() / 3..window.len()).find(|index| window[*index].ending == Ending::Ok && matches(&window[*index]))
 }

@@ -79,7 +79,7 @@ pub(in crate::sql) struct MysqlLogin {
 
 impl MysqlLogin {
     /// Reads the settings. The user's own ones are not meant for a server that Tribunal started, which has no `sources`.
-    pub fn new(endpoint: Endpoint, sources: Option<(EnvVarLookup<'_>, &[&str])>) -> Result<Self, ClientError> {
+    pub(crate) fn new(endpoint: Endpoint, sources: Option<(EnvVarLookup<'_>, &[&str])>) -> Result<Self, ClientError> {
         let url = &endpoint.url;
         let mut settings = Settings::from_url(&VOCABULARY, url)?;
         translate_driver_parameters(&mut settings, url)?;

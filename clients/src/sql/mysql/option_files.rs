@@ -33,14 +33,14 @@ pub(super) struct OptionFiles {
 
 impl OptionFiles {
     /// Reads a file if it exists and the user may open it. The system's files are often only for the server.
-    pub fn read_if_present(&mut self, path: &Path) -> Result<(), ClientError> {
+    pub(crate) fn read_if_present(&mut self, path: &Path) -> Result<(), ClientError> {
         match path.is_file() && std::fs::File::open(path).is_ok() {
             true => self.read(path),
             false => Ok(()),
         }
     }
 
-    pub fn read(&mut self, path: &Path) -> Result<(), ClientError> {
+    pub(crate) fn read(&mut self, path: &Path) -> Result<(), ClientError> {
         let name = path.display();
         self.files_read += 1;
         if self.files_read > FILES_MAX {
@@ -90,7 +90,7 @@ fn parse_option(line: &str, place: String) -> FileOption {
         .map_or((line, None), |(name, value)| (name, Some(value.trim())));
     let name = name.trim().replace('_', "-");
     FileOption {
-        name: name.strip_prefix("loose-").unwrap_or(&name).to_owned(),
+        name: name.trim_prefix("loose-").to_owned(),
         value: value.map(unescape),
         place,
     }
@@ -115,7 +115,7 @@ fn without_comment(line: &str) -> &str {
 fn unescape(value: &str) -> String {
     let unquoted = ['"', '\'']
         .into_iter()
-        .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
+        .find_map(|quote| value.strip_circumfix(quote, quote));
     let mut chars = unquoted.unwrap_or(value).chars();
     let mut text = String::new();
     while let Some(c) = chars.next() {

@@ -28,11 +28,11 @@ pub(super) struct PacketStream<S> {
 }
 
 impl<S: Io> PacketStream<S> {
-    pub fn new(stream: S) -> Self {
+    pub(crate) fn new(stream: S) -> Self {
         Self { stream, sequence: 0 }
     }
 
-    pub async fn send(&mut self, body: &[u8]) -> Result<(), SqlError> {
+    pub(crate) async fn send(&mut self, body: &[u8]) -> Result<(), SqlError> {
         let mut header = (body.len() as u32).to_le_bytes();
         header[3] = self.sequence;
         self.sequence = self.sequence.wrapping_add(1);
@@ -41,7 +41,7 @@ impl<S: Io> PacketStream<S> {
     }
 
     /// Reads a packet. An error packet becomes an error.
-    pub async fn receive(&mut self) -> Result<Vec<u8>, SqlError> {
+    pub(crate) async fn receive(&mut self) -> Result<Vec<u8>, SqlError> {
         let header = self.stream.read_u32_le().await?;
         self.sequence = ((header >> 24) as u8).wrapping_add(1);
         let length = Some(header as usize & PACKET_BYTES_MAX).filter(|length| *length < PACKET_BYTES_MAX);
@@ -108,7 +108,7 @@ pub(in crate::sql) struct MysqlConnection {
 }
 
 impl MysqlConnection {
-    pub fn new(stream: Stream) -> Self {
+    pub(crate) fn new(stream: Stream) -> Self {
         Self {
             packets: PacketStream::new(BufReader::new(stream)),
             is_idle: true,

@@ -56,7 +56,7 @@ impl AuthMethod {
     ];
 
     /// Returns the methods in a list, or the other ones if each entry starts with `!`.
-    pub fn parse_allowed_list(list: Option<&str>) -> Result<Vec<Self>, ClientError> {
+    pub(crate) fn parse_allowed_list(list: Option<&str>) -> Result<Vec<Self>, ClientError> {
         let Some(list) = list else { return Ok(Self::ALL.into()) };
         let negation = if list.starts_with('!') { "!" } else { "" };
         let named = |entry: &str| {

@@ -105,7 +105,7 @@ pub(in crate::sql) struct PostgresLogin {
 }
 
 impl PostgresLogin {
-    pub fn new(endpoint: Endpoint, environment: EnvVarLookup<'_>) -> Result<Self, ClientError> {
+    pub(crate) fn new(endpoint: Endpoint, environment: EnvVarLookup<'_>) -> Result<Self, ClientError> {
         let mut settings = Settings::from_url(&VOCABULARY, &endpoint.url)?;
         translate_driver_parameters(&mut settings, &endpoint.url)?;
         // The node of a system file has its own address.

@@ -23,7 +23,7 @@ pub(in crate::sql) struct PostgresConnection {
 }
 
 impl PostgresConnection {
-    pub fn new(stream: Stream) -> Self {
+    pub(crate) fn new(stream: Stream) -> Self {
         Self {
             stream: BufReader::new(stream),
             is_idle: false,

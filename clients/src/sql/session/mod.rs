@@ -119,7 +119,7 @@ fn parse_stored_value(text: &str) -> Value {
 
 impl Session {
     /// Creates a session whose variations derive from the seed of the run and the number of the client.
-    pub fn new(
+    pub(crate) fn new(
         dialect: &'static Dialect,
         plan: Arc<SessionPlan>,
         wire: Box<dyn SqlConnection>,

@@ -72,7 +72,7 @@ impl TlsMode {
     }
 
     /// Returns the checks of the server's certificate that it asks for.
-    pub fn verification(self) -> Verification {
+    pub(crate) fn verification(self) -> Verification {
         match self {
             Self::VerifyFull => Verification::Full,
             Self::VerifyCa => Verification::Authority,
@@ -93,7 +93,7 @@ pub(super) struct Settings {
 
 impl Settings {
     /// Reads a URL. A parameter takes precedence over the part of the URL that has the same meaning.
-    pub fn from_url(vocabulary: &'static KnownSettings, url: &Url) -> Result<Self, ClientError> {
+    pub(crate) fn from_url(vocabulary: &'static KnownSettings, url: &Url) -> Result<Self, ClientError> {
         let mut settings = Self {
             vocabulary,
             values: BTreeMap::new(),
@@ -145,7 +145,7 @@ impl Settings {
     }
 
     /// Returns true if the vocabulary has a setting.
-    pub fn is_known(&self, name: &str) -> bool {
+    pub(crate) fn is_known(&self, name: &str) -> bool {
         let lists = [self.vocabulary.ignored, self.vocabulary.unsupported];
         self.canonical_name(name).is_some() || lists.into_iter().any(|list| find_entry(list, name).is_some())
     }
@@ -161,17 +161,17 @@ impl Settings {
     }
 
     /// Replaces the value of an honored setting.
-    pub fn set(&mut self, name: &'static str, value: &str) {
+    pub(crate) fn set(&mut self, name: &'static str, value: &str) {
         self.values.insert(name, Secret::new(value));
     }
 
     /// Removes a setting, and returns its value.
-    pub fn take(&mut self, name: &str) -> Option<String> {
+    pub(crate) fn take(&mut self, name: &str) -> Option<String> {
         self.values.remove(name).map(|value| value.expose().to_owned())
     }
 
     /// Adds a setting from a file or a variable, unless an earlier source has it. It may be one for other programs.
-    pub fn set_default(&mut self, name: &str, value: &str, source: &str) -> Result<(), ClientError> {
+    pub(crate) fn set_default(&mut self, name: &str, value: &str, source: &str) -> Result<(), ClientError> {
         self.reject_unsupported(name, value, source)?;
         if let Some(name) = self.canonical_name(name) {
             self.values.entry(name).or_insert_with(|| Secret::new(value));
@@ -180,7 +180,11 @@ impl Settings {
     }
 
     /// Adds the environment variables in a list of `VARIABLE=setting`.
-    pub fn add_environment_variables(&mut self, list: &str, environment: EnvVarLookup<'_>) -> Result<(), ClientError> {
+    pub(crate) fn add_environment_variables(
+        &mut self,
+        list: &str,
+        environment: EnvVarLookup<'_>,
+    ) -> Result<(), ClientError> {
         for (variable, name) in list.split_whitespace().filter_map(|entry| entry.split_once('=')) {
             if let Some(value) = environment(variable) {
                 self.set_default(name, &value, &format!("the variable {variable}"))?;
@@ -190,13 +194,13 @@ impl Settings {
     }
 
     /// Returns a value, unless it is empty.
-    pub fn get(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
         let value = self.values.get(name).map(Secret::expose);
         value.filter(|value| !value.is_empty())
     }
 
     /// Returns the meaning of a value that must be one of the `choices`.
-    pub fn parse_choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, ClientError> {
+    pub(crate) fn parse_choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, ClientError> {
         let Some(value) = self.get(name) else { return Ok(None) };
         let found = choices.iter().find(|(own, _)| is_same_name(own, value));
         found.map(|(_, choice)| Some(*choice)).ok_or_else(|| {
@@ -206,7 +210,7 @@ impl Settings {
     }
 
     /// Returns a value that must be true or false.
-    pub fn parse_flag(&self, name: &str) -> Result<Option<bool>, ClientError> {
+    pub(crate) fn parse_flag(&self, name: &str) -> Result<Option<bool>, ClientError> {
         let invalid = || ClientError::Setting(format!("`{name}` must be true or false"));
         self.get(name)
             .map(|value| parse_bool(value).ok_or_else(invalid))
@@ -214,7 +218,7 @@ impl Settings {
     }
 
     /// Returns the strongest mode that any setting asks for.
-    pub fn tls_mode(&self) -> Result<Option<TlsMode>, ClientError> {
+    pub(crate) fn tls_mode(&self) -> Result<Option<TlsMode>, ClientError> {
         let mut strongest = None;
         for (name, if_true, if_false) in self.vocabulary.tls_switches {
             let Some(value) = self.get(name) else { continue };

@@ -13,108 +13,22 @@
 use std::fmt;
 use std::io::{self, BufRead};
 
-use serde::{Deserialize, Serialize};
-
 use super::text::invalid_utf8_message;
 
 mod fast_path;
+mod value;
+
+pub use value::Edn;
+pub(crate) use value::quote_string;
 
 /// Deepest nesting accepted. Histories of real tests have fewer than ten levels.
 pub const DEPTH_MAX: usize = 128;
 
 /// Longest string, number or name, in bytes.
-pub const TOKEN_BYTES_MAX: usize = 1 << 20;
+pub(crate) const TOKEN_BYTES_MAX: usize = 1 << 20;
 
 /// Most values in one row.
-pub const ROW_VALUES_MAX: usize = 1 << 20;
-
-/// A value.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Edn {
-    /// `nil`.
-    Nil,
-    /// `true`, `false`.
-    Bool(bool),
-    /// An integer of 64 bits.
-    Int(i64),
-    /// A string.
-    Text(String),
-    /// A keyword without its colon.
-    Keyword(String),
-    /// Anything else as it is written: a larger number, a decimal, a ratio, a symbol, a character. Equal numbers have
-    /// the same form.
-    Other(String),
-    /// A vector or a list.
-    List(Vec<Edn>),
-    /// A set, sorted.
-    Set(Vec<Edn>),
-    /// A map, in the order of the file.
-    Map(Vec<(Edn, Edn)>),
-}
-
-impl Edn {
-    /// Returns the value under a keyword, if this is a map that has it.
-    pub fn get(&self, keyword: &str) -> Option<&Self> {
-        let Self::Map(pairs) = self else {
-            return None;
-        };
-        let of_name = |key: &Edn| matches!(key, Self::Keyword(name) if name == keyword);
-        pairs.iter().find(|(key, _)| of_name(key)).map(|(_, value)| value)
-    }
-}
-
-/// The written form, except for whitespace.
-impl fmt::Display for Edn {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Nil => f.write_str("nil"),
-            Self::Bool(truth) => truth.fmt(f),
-            Self::Int(number) => number.fmt(f),
-            Self::Text(text) => f.write_str(&quote_string(text)),
-            Self::Keyword(name) => write!(f, ":{name}"),
-            Self::Other(text) => f.write_str(text),
-            Self::List(list) | Self::Set(list) => {
-                let is_set = matches!(self, Self::Set(_));
-                f.write_str(if is_set { "#{" } else { "[" })?;
-                for (index, value) in list.iter().enumerate() {
-                    if index > 0 {
-                        f.write_str(" ")?;
-                    }
-                    value.fmt(f)?;
-                }
-                f.write_str(if is_set { "}" } else { "]" })
-            }
-            Self::Map(pairs) => {
-                f.write_str("{")?;
-                for (index, (key, value)) in pairs.iter().enumerate() {
-                    if index > 0 {
-                        f.write_str(", ")?;
-                    }
-                    write!(f, "{key} {value}")?;
-                }
-                f.write_str("}")
-            }
-        }
-    }
-}
-
-/// Quotes a string as in EDN.
-pub(crate) fn quote_string(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 2);
-    out.push('"');
-    for char in text.chars() {
-        match char {
-            '"' | '\\' => out.extend(['\\', char]),
-            '\n' => out.push_str("\\n"),
-            '\t' => out.push_str("\\t"),
-            '\r' => out.push_str("\\r"),
-            control if u32::from(control) < 0x20 => out.push_str(&format!("\\u{:04x}", u32::from(control))),
-            other => out.push(other),
-        }
-    }
-    out.push('"');
-    out
-}
+pub(crate) const ROW_VALUES_MAX: usize = 1 << 20;
 
 /// A position in a file, from 1:1; columns count bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -239,7 +153,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Returns the next row and its position; `None` at the end.
-    pub fn next_row(&mut self) -> Result<Option<(Position, Edn)>, EdnError> {
+    pub(crate) fn next_row(&mut self) -> Result<Option<(Position, Edn)>, EdnError> {
         if !self.has_begun {
             self.has_begun = true;
             self.enter_row_list()?;
@@ -321,7 +235,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Reads a form; `None` if only discarded ones are left.
-    pub fn next_form(&mut self) -> Result<Option<Edn>, EdnError> {
+    pub(crate) fn next_form(&mut self) -> Result<Option<Edn>, EdnError> {
         self.skip_whitespace()?;
         match self.peek()? {
             None => Ok(None),
@@ -749,7 +663,7 @@ fn parse_number(token: &str) -> Option<Edn> {
         return None;
     }
     // An arbitrary-precision number that fits into 64 bits is the same as a plain one.
-    let whole = token.strip_suffix('N').unwrap_or(token);
+    let whole = token.trim_suffix('N');
     if let Ok(number) = whole.parse() {
         return Some(Edn::Int(number));
     }

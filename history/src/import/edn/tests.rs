@@ -1,5 +1,7 @@
 //! Every kind of value is read, equal ones have the same form, and errors have a position.
 
+use std::assert_matches;
+
 use super::*;
 
 fn parse_rows(text: &str) -> Result<Vec<String>, String> {
@@ -116,7 +118,7 @@ fn syntax_errors_have_line_and_column() {
     }
     assert!(parse_rows("{:a \u{e9}}").is_ok());
     let mut reader = Reader::new(&b"{:a \xff}"[..]);
-    assert!(matches!(reader.next_row(), Err(EdnError::Syntax { .. })));
+    assert_matches!(reader.next_row(), Err(EdnError::Syntax { .. }));
 }
 
 #[test]

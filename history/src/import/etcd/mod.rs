@@ -5,7 +5,7 @@
 //! operation of the specification `etcd-kv`. An object in `watch.json` is a watch with all its responses: each event is
 //! read as a serializable range that returns its key at the event's revision, which says the same; [`read_watches`]
 //! reads the watch itself. A report directory has both files for each client, in `client-1/`, `client-2/`, …;
-//! [`read_reports`] merges them by time.
+//! `for_each_report_event` merges them by time.
 //!
 //! The tests record a value of twenty bytes or more by its hash, and nothing about the result of an indeterminate
 //! operation. The response to a range of keys only has no values, which does not mean that the keys have none.
@@ -125,17 +125,7 @@ pub fn is_reports(directory: &Path) -> bool {
     !report_files(directory).is_empty()
 }
 
-/// Reads the reports of all clients in a directory. Errors name the affected file, or the directory.
-pub fn read_reports(directory: &Path) -> Result<Vec<Event>, ImportError> {
-    let mut events = Vec::new();
-    for_each_report_event(directory, &mut |event| {
-        events.push(event);
-        Ok(())
-    })?;
-    Ok(events)
-}
-
-/// Like [`read_reports`], but passes on each event.
+/// Passes on each event of the reports of all clients in a directory. Errors name the affected file, or the directory.
 pub(super) fn for_each_report_event(directory: &Path, each: &mut EventCallback<'_>) -> Result<(), ImportError> {
     let mut recorded = Operations::default();
     load_directory(directory, WatchMode::AsRanges, &mut recorded)?;
@@ -146,7 +136,7 @@ pub(super) fn for_each_report_event(directory: &Path, each: &mut EventCallback<'
 
 fn load_directory(directory: &Path, watches: WatchMode, recorded: &mut Operations) -> Result<(), ImportError> {
     for path in report_files(directory) {
-        let inside = within(directory, path.strip_prefix(directory).unwrap_or(&path));
+        let inside = within(directory, path.trim_prefix(directory));
         let file = inside
             .and_then(|_| File::open(&path))
             .map_err(|source| ImportError::io(&path, source))?;
@@ -206,7 +196,7 @@ fn load_file(
             }
             let what = error.to_string();
             let position = format!(" at line {} column {}", error.line(), error.column());
-            let what = what.strip_suffix(&position).unwrap_or(&what);
+            let what = what.trim_suffix(&position);
             let line = begun + error.line().saturating_sub(1);
             import_error(
                 path,
@@ -635,7 +625,13 @@ mod tests {
             std::fs::write(directory.path().join(client).join(name), text).expect("writes");
         }
         assert!(is_reports(directory.path()) && !is_reports(&directory.path().join("client-1")));
-        let described = describe_operations(&read_reports(directory.path()).expect("reads"));
+        let mut events = Vec::new();
+        for_each_report_event(directory.path(), &mut |event| {
+            events.push(event);
+            Ok(())
+        })
+        .expect("reads");
+        let described = describe_operations(&events);
         assert_eq!(described.len(), 7, "{described:#?}");
         assert_eq!(
             described[3],

@@ -25,12 +25,12 @@ pub(super) enum NextObject {
 }
 
 impl<R: BufRead> JsonObjectSplitter<R> {
-    pub fn new(source: R) -> Self {
+    pub(crate) fn new(source: R) -> Self {
         Self { source, line: 1 }
     }
 
     /// Reads the next object into `text`.
-    pub fn next_object(&mut self, text: &mut Vec<u8>) -> io::Result<NextObject> {
+    pub(crate) fn next_object(&mut self, text: &mut Vec<u8>) -> io::Result<NextObject> {
         text.clear();
         let mut begun = 0;
         let mut depth = 0usize;

@@ -39,12 +39,12 @@ struct OperationHeader {
 
 impl Operations {
     /// Returns the number of operations.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.heads.len()
     }
 
     /// Appends an operation.
-    pub fn push(&mut self, one: &RecordedOperation) {
+    pub(crate) fn push(&mut self, one: &RecordedOperation) {
         let next = self.clients.len() as u32;
         let (ending, output, revision, cause) = match &one.ended {
             RecordedOutcome::Ok { output, revision } => (Ending::Ok, output, *revision, None),
@@ -66,7 +66,7 @@ impl Operations {
     }
 
     /// Passes on the events of all operations in one order. An error concerns the whole report.
-    pub fn emit_events_in_order(&self, each: &mut EventCallback<'_>) -> Result<(), ReportError> {
+    pub(crate) fn emit_events_in_order(&self, each: &mut EventCallback<'_>) -> Result<(), ReportError> {
         let mut clients = ClientNumbering {
             free: self.clients.len() as u32,
             ..ClientNumbering::default()

@@ -8,7 +8,7 @@ use crate::value::Value;
 
 impl WatchEvent {
     /// Converts an event to the flat form. Until 2023, it contained an operation.
-    pub fn into_flat_form(mut self) -> Self {
+    pub(crate) fn into_flat_form(mut self) -> Self {
         if let Some(op) = self.op.take() {
             self.r#type = op.r#type;
             self.key = op.key;

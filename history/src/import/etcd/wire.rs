@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ReportLine {
+pub(crate) struct ReportLine {
     pub client_id: Option<i64>,
     pub input: Option<Request>,
     #[serde(default)]
@@ -18,7 +18,7 @@ pub struct ReportLine {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Request {
+pub(crate) struct Request {
     pub r#type: String,
     pub lease_grant: Option<Lease>,
     pub lease_revoke: Option<Lease>,
@@ -28,20 +28,20 @@ pub struct Request {
 }
 
 #[derive(Deserialize)]
-pub struct Lease {
+pub(crate) struct Lease {
     #[serde(rename = "LeaseID", default)]
     pub id: i64,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct CompactRequest {
+pub(crate) struct CompactRequest {
     pub revision: i64,
 }
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct Range {
+pub(crate) struct Range {
     pub start: String,
     pub end: String,
     pub limit: i64,
@@ -51,7 +51,7 @@ pub struct Range {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Txn {
+pub(crate) struct Txn {
     pub conditions: Option<Vec<Condition>>,
     pub operations_on_success: Option<Vec<Operation>>,
     pub operations_on_failure: Option<Vec<Operation>>,
@@ -59,7 +59,7 @@ pub struct Txn {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Condition {
+pub(crate) struct Condition {
     pub key: String,
     #[serde(default)]
     pub expected_revision: i64,
@@ -69,7 +69,7 @@ pub struct Condition {
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct Operation {
+pub(crate) struct Operation {
     pub r#type: String,
     pub range: Range,
     pub put: Put,
@@ -85,7 +85,7 @@ pub struct Operation {
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct Put {
+pub(crate) struct Put {
     pub key: String,
     pub value: ValueOrHash,
     #[serde(rename = "LeaseID")]
@@ -94,20 +94,20 @@ pub struct Put {
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct Delete {
+pub(crate) struct Delete {
     pub key: String,
 }
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct ValueOrHash {
+pub(crate) struct ValueOrHash {
     pub value: String,
     pub hash: u32,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Response {
+pub(crate) struct Response {
     pub txn: Option<TxnResponse>,
     pub range: Option<RangeResponse>,
     #[serde(default)]
@@ -124,14 +124,14 @@ pub struct Response {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct TxnResponse {
+pub(crate) struct TxnResponse {
     #[serde(default)]
     pub failure: bool,
     pub results: Option<Vec<TxnOperationResult>>,
 }
 
 #[derive(Deserialize)]
-pub struct TxnOperationResult {
+pub(crate) struct TxnOperationResult {
     #[serde(rename = "KVs")]
     pub kvs: Option<Vec<Kv>>,
     #[serde(rename = "Count", default)]
@@ -141,7 +141,7 @@ pub struct TxnOperationResult {
 }
 
 #[derive(Deserialize)]
-pub struct RangeResponse {
+pub(crate) struct RangeResponse {
     #[serde(rename = "KVs")]
     pub kvs: Option<Vec<Kv>>,
     #[serde(rename = "Count", default)]
@@ -150,7 +150,7 @@ pub struct RangeResponse {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Kv {
+pub(crate) struct Kv {
     pub key: String,
     #[serde(default)]
     pub value: ValueOrHash,
@@ -162,7 +162,7 @@ pub struct Kv {
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct WatchRequest {
+pub(crate) struct WatchRequest {
     pub key: String,
     pub revision: i64,
     pub with_prefix: bool,
@@ -172,7 +172,7 @@ pub struct WatchRequest {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct WatchResponse {
+pub(crate) struct WatchResponse {
     pub events: Option<Vec<WatchEvent>>,
     #[serde(default)]
     pub is_progress_notify: bool,
@@ -184,7 +184,7 @@ pub struct WatchResponse {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct WatchEvent {
+pub(crate) struct WatchEvent {
     #[serde(default)]
     pub r#type: String,
     #[serde(default)]
@@ -201,7 +201,7 @@ pub struct WatchEvent {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ValueRevision {
+pub(crate) struct ValueRevision {
     pub value: ValueOrHash,
     #[serde(default)]
     pub mod_revision: i64,

@@ -118,19 +118,19 @@ pub(super) struct RowCells {
 }
 
 impl RowCells {
-    pub fn get(&self, role: FieldRole) -> Option<&Edn> {
+    pub(crate) fn get(&self, role: FieldRole) -> Option<&Edn> {
         self.slots[role as usize].as_ref().map(|(_, value)| value)
     }
 
-    pub fn field(&self, role: FieldRole) -> Option<FieldId> {
+    pub(crate) fn field(&self, role: FieldRole) -> Option<FieldId> {
         self.slots[role as usize].as_ref().map(|(field, _)| *field)
     }
 
-    pub fn take(&mut self, role: FieldRole) -> Option<Edn> {
+    pub(crate) fn take(&mut self, role: FieldRole) -> Option<Edn> {
         self.slots[role as usize].take().map(|(_, value)| value)
     }
 
-    pub fn set(&mut self, role: FieldRole, field: FieldId, value: Edn) {
+    pub(crate) fn set(&mut self, role: FieldRole, field: FieldId, value: Edn) {
         self.slots[role as usize] = Some((field, value));
     }
 }
@@ -178,7 +178,7 @@ impl std::ops::Index<FieldId> for FieldTable {
 
 impl FieldTable {
     /// Sorts the fields of a row by their roles.
-    pub fn cells_by_role(
+    pub(crate) fn cells_by_role(
         &mut self,
         at: Position,
         pairs: Vec<(Edn, Edn)>,
@@ -262,7 +262,7 @@ impl FieldTable {
     }
 
     /// Returns true if a row had a field with this name.
-    pub fn has_field(&self, path: &str) -> bool {
+    pub(crate) fn has_field(&self, path: &str) -> bool {
         self.fields.iter().any(|field| field.path == path)
     }
 
@@ -285,7 +285,7 @@ impl FieldTable {
         let (Edn::Keyword(name) | Edn::Text(name)) = name else {
             return None;
         };
-        let name = name.strip_prefix(':').unwrap_or(name);
+        let name = name.trim_prefix(':');
         let is_it = |field: &Field| field.name == name && field.parent == parent;
         let id = match self.fields.get(self.next).is_some_and(is_it) {
             true => self.next,
@@ -369,7 +369,7 @@ impl FieldTable {
                 inner_roles.extend(role.filter(|_| scope == FieldScope::Input));
             }
             // A request or a response such as {"value": 5} stands for the value in it.
-            wrappers.extend(Some(*id).filter(|_| is_wrapper && is_known && !options.is_for_model));
+            wrappers.extend((is_wrapper && is_known && !options.is_for_model).then_some(*id));
         }
         let has = |role| row.iter().any(|(id, _)| self[*id].role == Some(role));
         let is_inside = |role| inner_roles.contains(&role) && !has(role);
@@ -578,21 +578,21 @@ impl FieldTable {
     }
 
     /// Records the role in which a field was used.
-    pub fn record_role(&mut self, id: FieldId, role: FieldRole) {
+    pub(crate) fn record_role(&mut self, id: FieldId, role: FieldRole) {
         if self.fields[id].used_as.replace(role).is_none() {
             self.newly_used.push(id);
         }
     }
 
     /// Forgets the fields of the current row, which is not an operation.
-    pub fn forget_row(&mut self) {
+    pub(crate) fn forget_row(&mut self) {
         for id in self.newly_used.drain(..) {
             self.fields[id].used_as = None;
         }
     }
 
     /// Records the value of an unknown field in a client's row.
-    pub fn record_ignored_value(&mut self, at: Position, id: FieldId, value: &Edn, is_invocation: bool) {
+    pub(crate) fn record_ignored_value(&mut self, at: Position, id: FieldId, value: &Edn, is_invocation: bool) {
         let values = self.fields[id].ignored.get_or_insert_with(|| IgnoredValues {
             first: at,
             distinct: BTreeSet::new(),
@@ -606,7 +606,7 @@ impl FieldTable {
 
     /// Returns the unknown fields that repeat a few values. If no operation has a key, one of them may be the key, and
     /// checking all objects as one would report false violations.
-    pub fn key_field_ambiguities(&self) -> impl Iterator<Item = Ambiguity> {
+    pub(crate) fn key_field_ambiguities(&self) -> impl Iterator<Item = Ambiguity> {
         self.fields.iter().filter_map(|field| {
             let values = field.ignored.as_ref()?;
             (values.has_repeats && values.distinct.len() > 1).then(|| Ambiguity {
@@ -621,7 +621,7 @@ impl FieldTable {
     }
 
     /// Returns the ignored fields whose names suggest a role that a check depends on.
-    pub fn role_ambiguities(&self) -> impl Iterator<Item = Ambiguity> {
+    pub(crate) fn role_ambiguities(&self) -> impl Iterator<Item = Ambiguity> {
         let is_log = self.fields.iter().any(|field| field.used_as == Some(FieldRole::Offset));
         self.fields
             .iter()
@@ -647,19 +647,19 @@ impl FieldTable {
     }
 
     /// Returns the field that has the values of operations, unless the mapping states its role.
-    pub fn inferred_value_field(&self) -> Option<&str> {
+    pub(crate) fn inferred_value_field(&self) -> Option<&str> {
         let has_values = |field: &&Field| matches!(field.used_as, Some(FieldRole::Value | FieldRole::Input));
         let field = self.fields.iter().find(has_values)?;
         (!field.is_stated).then_some(&field.path)
     }
 
     /// Returns the first field that was used in a role.
-    pub fn field_used_as(&self, role: FieldRole) -> Option<&Field> {
+    pub(crate) fn field_used_as(&self, role: FieldRole) -> Option<&Field> {
         self.fields.iter().find(|field| field.used_as == Some(role))
     }
 
     /// Returns true if the operations were read from Jepsen's fields alone.
-    pub fn uses_only_jepsen_fields(&self) -> bool {
+    pub(crate) fn uses_only_jepsen_fields(&self) -> bool {
         let is_essential = |role| {
             !matches!(
                 role,
@@ -674,7 +674,7 @@ impl FieldTable {
     }
 
     /// Returns the role of each field that had a value in an operation.
-    pub fn mapping_entries(&self) -> impl Iterator<Item = MappingEntry> {
+    pub(crate) fn mapping_entries(&self) -> impl Iterator<Item = MappingEntry> {
         self.fields.iter().filter_map(|field| {
             let role = field.used_as.or(field.ignored.as_ref().map(|_| FieldRole::Ignore))?;
             Some(MappingEntry {
@@ -687,7 +687,7 @@ impl FieldTable {
     }
 
     /// Returns a note that names the unknown fields.
-    pub fn unknown_fields_note(&self) -> Option<String> {
+    pub(crate) fn unknown_fields_note(&self) -> Option<String> {
         let unknown = self
             .fields
             .iter()
@@ -698,7 +698,7 @@ impl FieldTable {
 
     /// Returns an error if the mapping seems to misspell a field. It may name others that this file does not have, such
     /// as an error field in a run without errors.
-    pub fn check_spelling(&self, mapping: &Mapping) -> Result<(), RowError> {
+    pub(crate) fn check_spelling(&self, mapping: &Mapping) -> Result<(), RowError> {
         let is_missing = |name: &&str| !self.has_field(name);
         for name in mapping.names(Section::Fields).filter(is_missing) {
             let unstated = self
@@ -716,12 +716,12 @@ impl FieldTable {
 
 impl Field {
     /// Returns true if its name is that of a request's ID.
-    pub fn is_request_id(&self) -> bool {
+    pub(crate) fn is_request_id(&self) -> bool {
         self.scope == FieldScope::Row && REQUEST_IDS.contains(&self.normalized.as_str())
     }
 
     /// Returns true if its name says that it is no key and no value.
-    pub fn is_irrelevant(&self) -> bool {
+    pub(crate) fn is_irrelevant(&self) -> bool {
         matches!(
             self.role,
             Some(FieldRole::Ignore | FieldRole::Duration | FieldRole::Type | FieldRole::Output | FieldRole::Result)
@@ -729,15 +729,15 @@ impl Field {
     }
 
     /// Returns true if the mapping says that no verdict depends on it.
-    pub fn is_ignored_on_request(&self) -> bool {
+    pub(crate) fn is_ignored_on_request(&self) -> bool {
         self.is_stated && self.role == Some(FieldRole::Ignore)
     }
 
-    pub fn has_results(&self) -> bool {
+    pub(crate) fn has_results(&self) -> bool {
         matches!(self.role, Some(FieldRole::Output | FieldRole::Result))
     }
 
-    pub fn is_known_flag(&self) -> bool {
+    pub(crate) fn is_known_flag(&self) -> bool {
         known_flag_meaning(self).is_some()
     }
 

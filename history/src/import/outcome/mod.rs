@@ -43,7 +43,7 @@ pub(super) enum OutcomeMeaning {
 }
 
 impl OutcomeMeaning {
-    pub const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Ok,
         Self::Fail,
         Self::Info,
@@ -54,7 +54,7 @@ impl OutcomeMeaning {
     ];
 
     /// Returns its name in a mapping.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Ok => "ok",
             Self::Fail => "fail",
@@ -119,7 +119,12 @@ struct WeightedMeaning {
 
 impl OutcomeSignal {
     /// Returns the meaning that the mapping gives the signal.
-    pub fn mapped_meaning(&self, function: &str, fields: &FieldTable, mapping: &Mapping) -> Option<OutcomeMeaning> {
+    pub(crate) fn mapped_meaning(
+        &self,
+        function: &str,
+        fields: &FieldTable,
+        mapping: &Mapping,
+    ) -> Option<OutcomeMeaning> {
         mapping.outcome_of(function, &fields[self.field].path, &self.word)
     }
 
@@ -241,24 +246,24 @@ pub(super) struct OutcomeTable {
 
 impl OutcomeTable {
     /// Returns the index of the case that was resolved last.
-    pub fn last_case(&self) -> Option<usize> {
+    pub(crate) fn last_case(&self) -> Option<usize> {
         self.last_case
     }
 
     /// Records that the operation that was resolved last has an end.
-    pub fn record_end(&mut self) {
+    pub(crate) fn record_end(&mut self) {
         if let Some(index) = self.last_case {
             self.cases[index].has_end = true;
         }
     }
 
     /// Counts another operation of a case. Returns `None` if the table is full, since cases then change their indexes.
-    pub fn repeat_case(&mut self, index: usize) -> Option<()> {
+    pub(crate) fn repeat_case(&mut self, index: usize) -> Option<()> {
         (self.cases.len() < CASES_MAX).then(|| self.cases[index].count += 1)
     }
 
     /// Returns the outcome of an operation with these signals.
-    pub fn resolve(
+    pub(crate) fn resolve(
         &mut self,
         at: Position,
         (function, has_empty_output): (&Function, bool),
@@ -349,7 +354,7 @@ impl OutcomeTable {
     }
 
     /// Records the entries of the mapping that match these signals.
-    pub fn record_matches(
+    pub(crate) fn record_matches(
         &mut self,
         function: &str,
         signals: &[OutcomeSignal],
@@ -367,7 +372,7 @@ impl OutcomeTable {
     }
 
     /// Returns the entries of the mapping that matched no signal. A default need not match any.
-    pub fn unmatched_mapping_entries<'a>(&self, mapping: &'a Mapping) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn unmatched_mapping_entries<'a>(&self, mapping: &'a Mapping) -> impl Iterator<Item = &'a str> {
         mapping
             .names(Section::Outcomes)
             .filter(|name| *name != OTHER_ERRORS && !self.matched.contains(*name))
@@ -382,7 +387,7 @@ impl OutcomeTable {
     }
 
     /// Returns the words that decided outcomes, each with the number of its operations.
-    pub fn mapping_entries(&self, fields: &FieldTable) -> Vec<MappingEntry> {
+    pub(crate) fn mapping_entries(&self, fields: &FieldTable) -> Vec<MappingEntry> {
         let mut entries: Vec<MappingEntry> = Vec::new();
         for case in self.cases.iter().filter(|case| !self.is_in_overflow(case, fields)) {
             let Some(signal) = case.decisive.map(|index| &case.signals[index]) else {
@@ -415,7 +420,7 @@ impl OutcomeTable {
     }
 
     /// Returns a phrase for each error that leaves its operations indeterminate only because its meaning is unknown.
-    pub fn unknown_errors(&self, fields: &FieldTable) -> Vec<String> {
+    pub(crate) fn unknown_errors(&self, fields: &FieldTable) -> Vec<String> {
         let unknown = self.cases.iter().filter_map(|case| {
             let index = case.decisive.filter(|_| case.combined.is_none())?;
             let signal = &case.signals[index];
@@ -439,7 +444,7 @@ impl OutcomeTable {
     }
 
     /// Returns the readings in which a delete that returned false has found nothing, and has not failed.
-    pub fn delete_trials(&self, fields: &FieldTable) -> impl Iterator<Item = Trial> {
+    pub(crate) fn delete_trials(&self, fields: &FieldTable) -> impl Iterator<Item = Trial> {
         let deletes = self.cases.iter().filter(|case| case.function.usual == "delete");
         deletes.filter_map(|case| {
             let index = case.decisive?;
@@ -471,7 +476,7 @@ impl OutcomeTable {
     }
 
     /// Returns the flags that occurred, each with its position and true if it may affect an outcome.
-    pub fn seen_flag_fields(&self, fields: &FieldTable) -> Vec<(FieldId, Position, bool)> {
+    pub(crate) fn seen_flag_fields(&self, fields: &FieldTable) -> Vec<(FieldId, Position, bool)> {
         let mut flags = Vec::new();
         for case in &self.cases {
             for (signal, weighted) in case.signals.iter().zip(&case.meanings) {
@@ -485,7 +490,7 @@ impl OutcomeTable {
     }
 
     /// Returns the signals whose meaning is a guess.
-    pub fn ambiguities(&self, fields: &FieldTable) -> Vec<Ambiguity> {
+    pub(crate) fn ambiguities(&self, fields: &FieldTable) -> Vec<Ambiguity> {
         let mut ambiguities: Vec<Ambiguity> = self.overflow.clone();
         for case in self.cases.iter().filter(|case| !self.is_in_overflow(case, fields)) {
             let conflict = case

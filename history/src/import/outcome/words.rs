@@ -80,7 +80,7 @@ fn status_code(said: &Edn) -> Option<i64> {
         Edn::Int(code) => Some(*code),
         Edn::Keyword(text) | Edn::Text(text) | Edn::Other(text) => {
             // A data frame writes the codes in a column with gaps as 404.0.
-            let text = trim_word(text.strip_suffix(".0").unwrap_or(text));
+            let text = trim_word(text.trim_suffix(".0"));
             text.split([' ', ':'])
                 .find(|word| !word.starts_with("http"))?
                 .parse()
@@ -130,7 +130,7 @@ pub(in super::super) fn is_not_found(said: &Edn) -> bool {
     let text = normalize_name(&mapping_entry_name(said));
     let rest = NOT_FOUND_PREFIXES
         .iter()
-        .fold(text.as_str(), |rest, prefix| rest.strip_prefix(prefix).unwrap_or(rest));
+        .fold(text.as_str(), |rest, prefix| rest.trim_prefix(prefix));
     status_code(said) == Some(404) || is_one_of(NOT_FOUND, rest) || contains_any(NOT_FOUND_PHRASES, &text)
 }
 

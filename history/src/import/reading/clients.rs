@@ -26,7 +26,7 @@ pub enum Who {
 
 impl Who {
     /// Reads `:process`; `None` if the value cannot be a name.
-    pub fn of(process: &Edn) -> Option<Self> {
+    pub(crate) fn of(process: &Edn) -> Option<Self> {
         Some(match process {
             Edn::Int(number) => match u32::try_from(*number) {
                 Ok(number) => Self::Number(number),
@@ -63,14 +63,14 @@ pub(in super::super) struct ClientNumbering {
 
 impl ClientNumbering {
     /// Returns an unused number.
-    pub fn allocate_number(&mut self) -> u32 {
+    pub(crate) fn allocate_number(&mut self) -> u32 {
         let number = self.free;
         self.free = self.free.saturating_add(1);
         number
     }
 
     /// Returns an unused number under which `client` continues.
-    pub fn allocate_successor(&mut self, client: u32) -> u32 {
+    pub(crate) fn allocate_successor(&mut self, client: u32) -> u32 {
         let number = self.allocate_number();
         let origin = self.origins.get(&client).copied();
         self.origins.insert(number, origin.unwrap_or(client));
@@ -78,7 +78,7 @@ impl ClientNumbering {
     }
 
     /// Like [`allocate_successor`](Self::allocate_successor), for operations that follow those of `client` in its session.
-    pub fn allocate_session_successor(&mut self, client: u32) -> u32 {
+    pub(crate) fn allocate_session_successor(&mut self, client: u32) -> u32 {
         let number = self.allocate_successor(client);
         let session = self.sessions.get(&client).copied().unwrap_or(client);
         self.sessions.insert(number, session);

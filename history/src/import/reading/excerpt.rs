@@ -131,7 +131,7 @@ fn is_read(step: &Value) -> bool {
 
 impl PriorState {
     /// Takes an event of the excerpt into account.
-    pub fn record_event(&mut self, event: &Event, at: Position) {
+    pub(crate) fn record_event(&mut self, event: &Event, at: Position) {
         self.first.get_or_insert((at, event.time_ns()));
         match event {
             Event::Invoke(invocation) => {
@@ -214,7 +214,7 @@ impl PriorState {
 
     /// Returns the writes that may have come before the excerpt, each with the position of the excerpt's first row.
     /// If the history `is_whole`, they only set its initial state.
-    pub fn prior_write_events(
+    pub(crate) fn prior_write_events(
         self,
         is_whole: bool,
         clients: &mut ClientNumbering,

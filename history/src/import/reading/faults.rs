@@ -44,7 +44,7 @@ struct PendingAction {
 
 impl NemesisState {
     /// Returns the events of a row, numbered from `seq` on.
-    pub fn row_to_events(&mut self, row: Row, seq: Seq, time_ns: u64) -> Vec<Event> {
+    pub(crate) fn row_to_events(&mut self, row: Row, seq: Seq, time_ns: u64) -> Vec<Event> {
         let mut events = Vec::new();
         let mut add = |step: u32, name: &str, action, nodes, detail: &str| {
             events.push(Event::Nemesis(NemesisEvent {

@@ -27,7 +27,7 @@ pub(super) enum KeyValuePairEvidence {
 }
 
 impl KeyValuePairEvidence {
-    pub fn from_row(row: &Row) -> Self {
+    pub(crate) fn from_row(row: &Row) -> Self {
         match row.key {
             Some(_) => Self::No,
             None => Self::from_value(&row.function, &row.value),
@@ -35,7 +35,7 @@ impl KeyValuePairEvidence {
     }
 
     /// Like [`of`](Self::of), for a row without a key field.
-    pub fn from_value(function: &str, value: &Edn) -> Self {
+    pub(crate) fn from_value(function: &str, value: &Edn) -> Self {
         let Edn::List(pair) = value else { return Self::No };
         let [key, value] = pair.as_slice() else {
             return Self::No;
@@ -77,7 +77,7 @@ pub(super) struct KeyExtractor {
 
 impl KeyExtractor {
     /// Determines where the keys of a history are.
-    pub fn from_rows(rows: &Rows) -> Self {
+    pub(crate) fn from_rows(rows: &Rows) -> Self {
         let pairs = || {
             let begins = rows.client_rows().filter(|head| head.ending.is_none());
             begins.map(|head| head.pair)
@@ -101,17 +101,17 @@ impl KeyExtractor {
     }
 
     /// Returns true if the values are pairs of a key and a value.
-    pub fn values_contain_keys(&self) -> bool {
+    pub(crate) fn values_contain_keys(&self) -> bool {
         self.is_keyed
     }
 
     /// Returns true if [`extract_key`](Self::extract_key) changes no row.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         !self.is_keyed && !self.lacks_members
     }
 
     /// Returns a note about operations that are left out.
-    pub fn skipped_operations_note(&self) -> Option<String> {
+    pub(crate) fn skipped_operations_note(&self) -> Option<String> {
         (self.left_out > 0).then(|| {
             format!(
                 "ignored {} that had no key and no effect",
@@ -121,7 +121,7 @@ impl KeyExtractor {
     }
 
     /// Returns the row with its key separated from its value; `None` if it is left out.
-    pub fn extract_key(&mut self, index: usize, mut row: Row) -> Result<Option<Row>, RowError> {
+    pub(crate) fn extract_key(&mut self, index: usize, mut row: Row) -> Result<Option<Row>, RowError> {
         if self.lacks_members && row.who != Who::Nemesis {
             return self.extract_key_from_field(index, row);
         }

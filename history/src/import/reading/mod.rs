@@ -40,7 +40,7 @@ mod rows;
 mod signatures;
 mod values;
 
-pub use clients::Who;
+pub(crate) use clients::Who;
 pub use values::value_of;
 pub(crate) use values::{LOG_FUNCTIONS, name_to_value};
 

@@ -379,7 +379,7 @@ pub(in super::super) struct ClientProcesses {
 
 impl ClientProcesses {
     /// Returns the process for a new operation of the client.
-    pub fn begin_operation(&mut self, client: u32, clients: &mut ClientNumbering) -> ProcessId {
+    pub(crate) fn begin_operation(&mut self, client: u32, clients: &mut ClientNumbering) -> ProcessId {
         let (process, is_over) = self.now.entry(client).or_insert((client, false));
         if std::mem::take(is_over) {
             *process = clients.allocate_session_successor(client);
@@ -393,7 +393,7 @@ impl ClientProcesses {
     }
 
     /// Returns the process of the operation that the client ends.
-    pub fn end_operation(&mut self, client: u32, ending: Ending) -> ProcessId {
+    pub(crate) fn end_operation(&mut self, client: u32, ending: Ending) -> ProcessId {
         let (process, is_over) = self.now.entry(client).or_insert((client, false));
         *is_over = ending == Ending::Info;
         ProcessId(*process)
@@ -433,7 +433,7 @@ impl TimeConverter {
     }
 
     /// Creates a converter for times in nanoseconds, the first of which is the beginning.
-    pub fn relative_to_first(times: impl Iterator<Item = i64>) -> Self {
+    pub(crate) fn relative_to_first(times: impl Iterator<Item = i64>) -> Self {
         Self {
             begin: times.min(),
             unit_ns: 1,
@@ -442,7 +442,7 @@ impl TimeConverter {
     }
 
     /// Returns the time of a row.
-    pub fn row_time_ns(&mut self, time: Option<i64>, seq: Seq) -> u64 {
+    pub(crate) fn row_time_ns(&mut self, time: Option<i64>, seq: Seq) -> u64 {
         self.last = match (self.begin, time) {
             (Some(begin), Some(time)) => time.abs_diff(begin).saturating_mul(self.unit_ns),
             (Some(_), None) => self.last,

@@ -13,18 +13,18 @@ const TAG_BITS: u32 = 4;
 
 /// Tags. The rest of the number is a small integer, a truth value or a length.
 mod tag {
-    pub const SMALL: u64 = 0;
-    pub const INT: u64 = 1;
-    pub const NIL: u64 = 2;
-    pub const BOOL: u64 = 3;
-    pub const TEXT: u64 = 4;
-    pub const KEYWORD: u64 = 5;
-    pub const OTHER: u64 = 6;
-    pub const LIST: u64 = 7;
-    pub const SET: u64 = 8;
-    pub const MAP: u64 = 9;
+    pub(crate) const SMALL: u64 = 0;
+    pub(crate) const INT: u64 = 1;
+    pub(crate) const NIL: u64 = 2;
+    pub(crate) const BOOL: u64 = 3;
+    pub(crate) const TEXT: u64 = 4;
+    pub(crate) const KEYWORD: u64 = 5;
+    pub(crate) const OTHER: u64 = 6;
+    pub(crate) const LIST: u64 = 7;
+    pub(crate) const SET: u64 = 8;
+    pub(crate) const MAP: u64 = 9;
     /// One of [`STEP_NAMES`](super::STEP_NAMES), by its index.
-    pub const STEP_NAME: u64 = 10;
+    pub(crate) const STEP_NAME: u64 = 10;
 }
 
 /// The names of the steps of transactions, as keywords and then as strings.
@@ -41,11 +41,11 @@ pub(in super::super) struct StepNames(u16);
 
 impl StepNames {
     /// Returns the union of two sets.
-    pub fn union(self, other: Self) -> Self {
+    pub(crate) fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    pub fn is_empty(self) -> bool {
+    pub(crate) fn is_empty(self) -> bool {
         self.0 == 0
     }
 }
@@ -59,14 +59,14 @@ pub(in super::super) struct PackedTransaction<'a> {
 
 impl PackedTransaction<'_> {
     /// Most bytes that one has.
-    pub const BYTES_MAX: usize = 1 << 16;
+    pub(crate) const BYTES_MAX: usize = 1 << 16;
 
-    pub fn to_value(self) -> Value {
+    pub(crate) fn to_value(self) -> Value {
         value_of(&unpack_value(&mut Cursor::new(self.bytes)))
     }
 
     /// Writes the same as [`to_value`](Self::to_value) returns.
-    pub fn write(self, out: &mut ValueWriter<'_>) -> io::Result<()> {
+    pub(crate) fn write(self, out: &mut ValueWriter<'_>) -> io::Result<()> {
         let mut cursor = Cursor::new(self.bytes);
         // Both formats have the elements of a list after its length, so there is no need to track the nesting.
         let mut left = 1;

@@ -28,7 +28,7 @@ impl Default for PlainEvents {
 
 impl PlainEvents {
     /// Passes on the event of a row.
-    pub fn put(
+    pub(crate) fn put(
         &self,
         (function, ending): (&str, Option<Ending>),
         row: &PlainRow<'_>,

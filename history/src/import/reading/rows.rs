@@ -95,15 +95,15 @@ const IS_MISMATCH: usize = 2;
 const NONE: i64 = i64::MIN;
 
 impl RowHeader {
-    pub fn index(&self) -> Option<i64> {
+    pub(crate) fn index(&self) -> Option<i64> {
         Some(self.index).filter(|index| *index != NONE)
     }
 
-    pub fn time_ns(&self) -> Option<i64> {
+    pub(crate) fn time_ns(&self) -> Option<i64> {
         Some(self.time_ns).filter(|time| *time != NONE)
     }
 
-    pub fn set_time_ns(&mut self, time_ns: Option<i64>) {
+    pub(crate) fn set_time_ns(&mut self, time_ns: Option<i64>) {
         self.time_ns = time_ns.unwrap_or(NONE);
     }
 }
@@ -134,13 +134,13 @@ impl Interner {
 
 impl Rows {
     /// Appends a row.
-    pub fn push(&mut self, row: &Row) {
+    pub(crate) fn push(&mut self, row: &Row) {
         let head = self.pack(row);
         self.heads.push(head);
     }
 
     /// Appends the rows that a row of a file stands for.
-    pub fn extend(&mut self, parsed: &ParsedRow) {
+    pub(crate) fn extend(&mut self, parsed: &ParsedRow) {
         self.is_whole |= parsed.is_whole;
         for (index, (row, clock)) in parsed.rows.iter().enumerate() {
             let mut head = self.pack(row);
@@ -167,7 +167,7 @@ impl Rows {
     }
 
     /// Like [`extend`](Self::extend), for the two rows of an operation that is [plain](RowHeader::is_plain).
-    pub fn extend_plain(&mut self, parsed: &ParsedRow) {
+    pub(crate) fn extend_plain(&mut self, parsed: &ParsedRow) {
         let first = self.heads.len();
         self.extend(parsed);
         self.heads[first..].iter_mut().for_each(|head| head.is_plain = true);
@@ -189,7 +189,13 @@ impl Rows {
     }
 
     /// Appends a row whose `value` is packed already. Returns true if the row names its object.
-    pub fn push_scanned_row(&mut self, at: Position, function: &str, row: &ScannedRow<'_>, value: &[u8]) -> bool {
+    pub(crate) fn push_scanned_row(
+        &mut self,
+        at: Position,
+        function: &str,
+        row: &ScannedRow<'_>,
+        value: &[u8],
+    ) -> bool {
         let rest = self.rest.len();
         put_varint(&mut self.rest, at.line as u64);
         put_varint(&mut self.rest, at.column as u64);
@@ -243,12 +249,12 @@ impl Rows {
     }
 
     /// Starts one of several files.
-    pub fn start_file(&mut self) {
+    pub(crate) fn start_file(&mut self) {
         self.file_starts.push(self.heads.len());
     }
 
     /// Names the clients of the current file after it, since another file may use the same names for other clients.
-    pub fn end_file(&mut self, file: &str) {
+    pub(crate) fn end_file(&mut self, file: &str) {
         let start = self.file_starts.last().copied().unwrap_or(0);
         let mut renamed = BTreeMap::new();
         for head in self.heads[start..]

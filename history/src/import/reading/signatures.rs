@@ -48,7 +48,7 @@ pub(in super::super) enum ValueUse {
 }
 
 impl ValueUse {
-    pub const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Input,
         Self::Output,
         Self::Both,
@@ -60,17 +60,17 @@ impl ValueUse {
         Self::Total,
     ];
 
-    pub fn named(name: &str) -> Option<Self> {
+    pub(crate) fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|value_use| value_use.name() == name)
     }
 
     /// Returns true if it gives a meaning to the result of a change.
-    pub fn is_detail(self) -> bool {
+    pub(crate) fn is_detail(self) -> bool {
         !matches!(self, Self::Input | Self::Output | Self::Both)
     }
 
     /// Returns the member of an output that holds the result.
-    pub fn output_member(self) -> &'static str {
+    pub(crate) fn output_member(self) -> &'static str {
         match self {
             Self::Existed | Self::Count => Self::Found.name(),
             Self::Total => Self::New.name(),
@@ -79,7 +79,7 @@ impl ValueUse {
     }
 
     /// Returns its name in a mapping.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Input => "input",
             Self::Output => "output",
@@ -132,7 +132,7 @@ pub(super) struct FunctionSignatures(BTreeMap<String, ValueUse>);
 
 impl FunctionSignatures {
     /// Determines the signatures from rows that are in order, and adds them to `interpretation`.
-    pub fn infer(rows: &Rows, mapping: &Mapping, interpretation: &mut Interpretation) -> Self {
+    pub(crate) fn infer(rows: &Rows, mapping: &Mapping, interpretation: &mut Interpretation) -> Self {
         let mut signatures = BTreeMap::new();
         for (function, evidence) in usage_by_function(rows) {
             let stated = mapping.get(Section::Values, &function).and_then(ValueUse::named);
@@ -164,7 +164,7 @@ impl FunctionSignatures {
     }
 
     /// Returns the input of an invocation.
-    pub fn input(&self, row: &Row) -> Value {
+    pub(crate) fn input(&self, row: &Row) -> Value {
         let values = match &row.value {
             _ if self.value_use_of(row) == ValueUse::Output => Vec::new(),
             Edn::List(pair) if is_cas(row) && pair.len() == 2 => vec![("expect", &pair[0]), ("value", &pair[1])],
@@ -180,7 +180,7 @@ impl FunctionSignatures {
     }
 
     /// Returns the output of a successful completion.
-    pub fn output(&self, row: &Row) -> Value {
+    pub(crate) fn output(&self, row: &Row) -> Value {
         match &row.value {
             value if *value != Edn::Nil && self.value_use_of(row) != ValueUse::Input => value_of(value),
             // As in Tribunal's own histories.

@@ -239,7 +239,7 @@ pub(super) struct OpenOperation {
 
 impl OpenOperation {
     /// Creates it from the row of an invocation.
-    pub fn new(row: Row) -> Self {
+    pub(crate) fn new(row: Row) -> Self {
         let is_compared = is_write(&row.function);
         Self {
             line: row.at.line,

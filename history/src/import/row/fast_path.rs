@@ -6,7 +6,7 @@ use crate::import::reading::LOG_FUNCTIONS;
 
 impl RowParser<'_> {
     /// Returns true if Jepsen's usual rows have their usual meaning, and add nothing to the record of the file.
-    pub fn allows_scanned_rows(&self) -> bool {
+    pub(crate) fn allows_scanned_rows(&self) -> bool {
         self.first_part.is_some()
             && self.pairs.has_others
             && self.options.mapping.is_empty()
@@ -14,24 +14,24 @@ impl RowParser<'_> {
     }
 
     /// Returns true if the names of a table's columns alone decide how its rows are read.
-    pub fn allows_plain_rows(&self) -> bool {
+    pub(crate) fn allows_plain_rows(&self) -> bool {
         self.options.mapping.is_empty() && self.options.merged_files.is_empty() && !self.options.is_for_model
     }
 
     /// Returns the case of the last row's outcome, if more rows like it would add only to counts.
-    pub fn repeatable_case(&self) -> Option<usize> {
+    pub(crate) fn repeatable_case(&self) -> Option<usize> {
         self.outcomes.last_case()
     }
 
     /// Records another row of this case. Returns `None` if the row needs the general parser after all.
-    pub fn repeat_case(&mut self, case: usize) -> Option<()> {
+    pub(crate) fn repeat_case(&mut self, case: usize) -> Option<()> {
         self.outcomes.repeat_case(case)?;
         self.operations += 1;
         Some(())
     }
 
     /// Returns a function that occurred before under this name.
-    pub fn known_function(&self, recorded: &[u8]) -> Option<&str> {
+    pub(crate) fn known_function(&self, recorded: &[u8]) -> Option<&str> {
         // The values of logs may need to be converted.
         self.functions
             .find_unrenamed(recorded)
@@ -39,7 +39,7 @@ impl RowParser<'_> {
     }
 
     /// Records a row that the scanner has read.
-    pub fn record_scanned_row(&mut self, has_key: bool) {
+    pub(crate) fn record_scanned_row(&mut self, has_key: bool) {
         self.has_keys |= has_key;
     }
 }

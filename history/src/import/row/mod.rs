@@ -106,7 +106,7 @@ struct KeyValuePairStats {
 }
 
 impl<'a> RowParser<'a> {
-    pub fn new(options: &'a ReadOptions) -> Self {
+    pub(crate) fn new(options: &'a ReadOptions) -> Self {
         Self {
             options,
             file: 0,
@@ -133,12 +133,12 @@ impl<'a> RowParser<'a> {
     }
 
     /// Starts the file with this index among those that are merged.
-    pub fn start_file(&mut self, index: usize) {
+    pub(crate) fn start_file(&mut self, index: usize) {
         self.file = index;
     }
 
     /// Records the number of log lines between the rows of a file, and the position of the first.
-    pub fn record_skipped_lines(&mut self, logged: Option<(usize, Position)>) {
+    pub(crate) fn record_skipped_lines(&mut self, logged: Option<(usize, Position)>) {
         let Some((lines, at)) = logged else { return };
         let at = Position { file: self.file, ..at };
         let (count, first) = self.skipped.get_or_insert((0, at));
@@ -149,7 +149,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Reads a row.
-    pub fn parse(&mut self, at: Position, row: Edn) -> Result<ParsedRow, RowError> {
+    pub(crate) fn parse(&mut self, at: Position, row: Edn) -> Result<ParsedRow, RowError> {
         let at = Position { file: self.file, ..at };
         let mut pairs = row_fields(at, row)?;
         rename_porcupine_event(&mut pairs);

@@ -70,11 +70,11 @@ pub(super) fn as_found(value: &Edn) -> Option<bool> {
 }
 
 impl OtherMeanings {
-    pub fn record_null_condition(&mut self, at: Position, field: FieldId) {
+    pub(crate) fn record_null_condition(&mut self, at: Position, field: FieldId) {
         self.null_condition.get_or_insert((at, field));
     }
 
-    pub fn record_delete_value(&mut self, at: Position, value: &Edn) {
+    pub(crate) fn record_delete_value(&mut self, at: Position, value: &Edn) {
         let values = self.delete_values.get_or_insert_with(|| DeleteValues {
             at,
             first: value.clone(),
@@ -86,7 +86,7 @@ impl OtherMeanings {
     }
 
     /// Records the value that a row writes or has read.
-    pub fn record_value(&mut self, row: &Row, function: &Function) {
+    pub(crate) fn record_value(&mut self, row: &Row, function: &Function) {
         let value = match &row.value {
             Edn::List(pair) if function.usual == "cas" => pair.last(),
             value => Some(value),
@@ -108,12 +108,12 @@ impl OtherMeanings {
     }
 
     /// Returns true if a text begins with something that was appended earlier.
-    pub fn begins_with_appended(&self, text: &str) -> bool {
+    pub(crate) fn begins_with_appended(&self, text: &str) -> bool {
         self.appended.iter().any(|part| text.starts_with(part))
     }
 
     /// Returns the entries that make each placeholder a missing key, unless it is written too or has a stated meaning.
-    pub fn placeholder_correction(&self, stated: &Mapping) -> Mapping {
+    pub(crate) fn placeholder_correction(&self, stated: &Mapping) -> Mapping {
         let mut mapping = Mapping::default();
         for (word, functions) in &self.placeholders_read {
             for function in functions.iter().filter(|_| !self.placeholders_written.contains(word)) {
@@ -133,7 +133,7 @@ impl OtherMeanings {
     }
 
     /// Returns a phrase for each of these cells that a plain reading does not check.
-    pub fn unchecked(&self) -> Vec<String> {
+    pub(crate) fn unchecked(&self) -> Vec<String> {
         let delete_values = self.delete_values.as_ref();
         let phrases = [
             self.doubtful_null_condition().map(|_| NULL_CONDITION_PHRASE),
@@ -148,7 +148,7 @@ impl OtherMeanings {
     }
 
     /// Returns the other readings of these cells.
-    pub fn trials(&self, fields: &FieldTable) -> Vec<Trial> {
+    pub(crate) fn trials(&self, fields: &FieldTable) -> Vec<Trial> {
         let mut trials = Vec::new();
 
         if let Some((at, id)) = self.doubtful_null_condition() {

@@ -27,20 +27,20 @@ pub(super) struct OpenRequest {
 }
 
 impl OpenRequests {
-    pub fn begin(&mut self, who: &Who, id: Option<u64>, request: OpenRequest) {
+    pub(crate) fn begin(&mut self, who: &Who, id: Option<u64>, request: OpenRequest) {
         self.latest.insert(who.clone(), id);
         self.by_id.insert((id, who.clone()), request);
     }
 
     /// Returns the client of the only open request with this ID.
-    pub fn client_of(&self, id: u64) -> Option<Who> {
+    pub(crate) fn client_of(&self, id: u64) -> Option<Who> {
         let from = self.by_id.range((Some(id), Who::Number(0))..);
         let mut clients = from.map_while(|((other, who), _)| (*other == Some(id)).then_some(who));
         clients.next().filter(|_| clients.next().is_none()).cloned()
     }
 
     /// Removes the request that a completion belongs to.
-    pub fn end(&mut self, who: &Who, id: Option<u64>) -> Option<OpenRequest> {
+    pub(crate) fn end(&mut self, who: &Who, id: Option<u64>) -> Option<OpenRequest> {
         let by_id = self.by_id.remove(&(id, who.clone()));
         by_id.or_else(|| self.by_id.remove(&(*self.latest.get(who)?, who.clone())))
     }

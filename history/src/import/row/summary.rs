@@ -106,12 +106,12 @@ impl RowParser<'_> {
     }
 
     /// Returns an error if the rows so far cannot be read without a mapping.
-    pub fn reject_unresolved_ambiguities(&mut self) -> Result<(), RowError> {
+    pub(crate) fn reject_unresolved_ambiguities(&mut self) -> Result<(), RowError> {
         self.build_interpretation().reject_unresolved_ambiguities()
     }
 
     /// Returns how the file was read, and notes for the user, one sentence each.
-    pub fn finish(mut self) -> Result<(Interpretation, Vec<String>), RowError> {
+    pub(crate) fn finish(mut self) -> Result<(Interpretation, Vec<String>), RowError> {
         self.fields.check_spelling(&self.options.mapping)?;
         let skipped = self.skipped;
         if let Some((_, first)) = skipped.filter(|_| self.operations == 0) {

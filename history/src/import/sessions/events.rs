@@ -31,7 +31,7 @@ pub(in super::super) struct SessionEvents {
 
 impl SessionEvents {
     /// Creates a cursor at the first event; see [`ReadOptions::has_labels`](super::super::ReadOptions::has_labels).
-    pub fn new(sessions: Sessions, has_labels: bool) -> Self {
+    pub(crate) fn new(sessions: Sessions, has_labels: bool) -> Self {
         let label = match has_labels {
             false => Label::Event,
             true if sessions
@@ -46,7 +46,7 @@ impl SessionEvents {
     }
 
     /// Returns another cursor at the first event.
-    pub fn clone_at_start(&self) -> Self {
+    pub(crate) fn clone_at_start(&self) -> Self {
         Self::at_first_event(Arc::clone(&self.sessions), self.label)
     }
 
@@ -77,11 +77,11 @@ impl SessionEvents {
     }
 
     /// Returns the position of each transaction, and true if it committed.
-    pub fn transaction_outcomes(&self) -> impl Iterator<Item = (Position, bool)> {
+    pub(crate) fn transaction_outcomes(&self) -> impl Iterator<Item = (Position, bool)> {
         self.sessions.transactions().map(|one| (one.at, one.is_committed))
     }
 
-    pub fn next_event(&mut self) -> Option<Event> {
+    pub(crate) fn next_event(&mut self) -> Option<Event> {
         let (mut event, steps) = self.next_with_steps()?;
         match &mut event {
             Event::Invoke(invocation) => invocation.input = Value::map([("value", steps.to_value())]),
@@ -92,7 +92,7 @@ impl SessionEvents {
     }
 
     /// Returns the next event without its input or output, and a view of its steps.
-    pub fn next_with_steps(&mut self) -> Option<(Event, ValueView<'_>)> {
+    pub(crate) fn next_with_steps(&mut self) -> Option<(Event, ValueView<'_>)> {
         let rest = &self.sessions.steps[self.first_step..];
         let steps = rest
             .chunk_by(|one, other| one.transaction == other.transaction)

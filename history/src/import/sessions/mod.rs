@@ -122,7 +122,7 @@ struct ParsedStep {
 
 impl Sessions {
     /// Reads a file.
-    pub fn read(notation: SessionFormat, source: impl BufRead) -> Result<Self, RowsError> {
+    pub(crate) fn read(notation: SessionFormat, source: impl BufRead) -> Result<Self, RowsError> {
         let mut sessions = match notation {
             SessionFormat::Plume => parse_plume(source)?,
             SessionFormat::DbcopJson => parse_dbcop_json(Reader::json(source))?,
@@ -259,7 +259,7 @@ fn parse_plume_step(line: &str) -> Option<(ParsedStep, u32, i64)> {
         _ => return None,
     };
     let mut rest = arguments;
-    let [key, value, session, id] = [b',', b',', b',', b')'].map(|end| parse_integer(&mut rest, end));
+    let [key, value, session, id] = (*b",,,)").map(|end| parse_integer(&mut rest, end));
     let key = Edn::Int(key?);
     let value = Some(value?);
     (rest.is_empty()).then_some((ParsedStep { writes, key, value }, u32::try_from(session?).ok()?, id?))

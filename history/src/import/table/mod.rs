@@ -132,7 +132,7 @@ pub(super) fn read_into(
         if reader.get_ref().is_cut() || record.as_slice().len() > TOKEN_BYTES_MAX {
             require_bounded_row(at, &record, reader.get_ref().is_cut())?;
         } else if let Some(plain) = &mut plain
-            && plain.push(at.into(), &record, parser, rows).is_some()
+            && plain.push(at, &record, parser, rows).is_some()
         {
             continue;
         }
@@ -191,7 +191,7 @@ pub(super) fn read_into(
         let parsed = parser.parse(at, row)?;
         plain
             .iter_mut()
-            .for_each(|plain| plain.learn(at.into(), &record, parser, &parsed));
+            .for_each(|plain| plain.learn(at, &record, parser, &parsed));
         rows.extend(&parsed);
     }
     parser.record_skipped_lines(logged);

@@ -29,7 +29,7 @@ enum Place {
 }
 
 impl<R: BufRead> WithoutPadding<R> {
-    pub fn new(source: R, divider: u8) -> Self {
+    pub(crate) fn new(source: R, divider: u8) -> Self {
         Self {
             source,
             divider,
@@ -42,7 +42,7 @@ impl<R: BufRead> WithoutPadding<R> {
     }
 
     /// Returns true if the table was ended within its last row.
-    pub fn is_cut(&self) -> bool {
+    pub(crate) fn is_cut(&self) -> bool {
         self.is_cut
     }
 }

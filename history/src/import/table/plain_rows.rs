@@ -58,7 +58,7 @@ struct Content {
 
 impl PlainRows {
     /// Returns `None` if a column is unusual, or if two have the same role.
-    pub fn for_header(names: &[String]) -> Option<Self> {
+    pub(crate) fn for_header(names: &[String]) -> Option<Self> {
         let meanings = names.iter().map(|name| meaning_of(name)).collect::<Option<Vec<_>>>()?;
         let column = |role| meanings.iter().position(|meaning| meaning.role == role);
         let time = |role| column(role).map(|index| (index, meanings[index].unit_ns));
@@ -76,7 +76,7 @@ impl PlainRows {
     }
 
     /// Appends a row if its shape has a template; returns `None` otherwise.
-    pub fn push(
+    pub(crate) fn push(
         &mut self,
         at: Position,
         record: &ByteRecord,
@@ -95,7 +95,7 @@ impl PlainRows {
     }
 
     /// Keeps the result of the general parser as a template, if filling in the same cells leaves it unchanged.
-    pub fn learn(&mut self, at: Position, record: &ByteRecord, parser: &RowParser<'_>, parsed: &ParsedRow) {
+    pub(crate) fn learn(&mut self, at: Position, record: &ByteRecord, parser: &RowParser<'_>, parsed: &ParsedRow) {
         let (Some(case), Some(content), [(begin, _), _]) =
             (parser.repeatable_case(), self.content(record), &parsed.rows[..])
         else {

@@ -31,19 +31,19 @@ pub(super) struct InnerFault {
 }
 
 impl InnerFault {
-    pub fn is_proved(&self) -> bool {
+    pub(crate) fn is_proved(&self) -> bool {
         matches!(self.effect, Effect::Proved(_))
     }
 
     /// Returns the reason why there is no proof of its effect.
-    pub fn missing_proof(&self) -> Option<&str> {
+    pub(crate) fn missing_proof(&self) -> Option<&str> {
         match &self.effect {
             Effect::NotYet(reason) => Some(reason),
             Effect::Proved(_) => None,
         }
     }
 
-    pub fn is_one_way(&self) -> bool {
+    pub(crate) fn is_one_way(&self) -> bool {
         matches!(self.fault, Fault::Link { direction, .. } if direction != Direction::Both)
     }
 }

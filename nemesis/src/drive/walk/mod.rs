@@ -69,7 +69,11 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         let planned_end = self.planned_interval(number).1.min(self.end);
 
         // On a slow store or a busy machine, the walk takes longer rather than leave out some kinds of moves.
-        let length = Some(planned_end.saturating_sub(self.now())).filter(|_| link.rules.moves.is_empty());
+        let length = link
+            .rules
+            .moves
+            .is_empty()
+            .then_some(planned_end.saturating_sub(self.now()));
         let extension = self.timing.as_ref().and_then(|timing| timing.shortened(length));
         let mut walker = Walker {
             planned_end,

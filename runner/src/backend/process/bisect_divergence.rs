@@ -33,12 +33,12 @@ use tribunal_workload::{Access, Call, Client as _, Failure, Response, Service, c
 use tribunal_world::NoRecorder;
 use tribunal_world_process::{Cluster, ClusterConfig, ProcessWorld, System, TonicClient, ToolEnv, WorldError};
 
-pub use crate::checks::agreement::MinimalRepro;
+pub(crate) use crate::checks::agreement::MinimalRepro;
 use crate::checks::agreement::{Agreement, Difference, Members};
 use crate::support::{counted, nanos};
 
 /// Directory in a run directory for the files of the fresh clusters, which are not needed afterwards.
-pub const FOLDER: &str = "again";
+pub(crate) const FOLDER: &str = "again";
 
 /// Time limit of the search, most of which is spent on starting clusters.
 const TIME_MAX: Duration = Duration::from_secs(40);
@@ -50,18 +50,18 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const KEPT_MAX: usize = 3;
 
 /// A key that is written on each cluster before anything else, so that there are compacted revisions.
-pub const PAST_KEY: &str = "past";
+pub(crate) const PAST_KEY: &str = "past";
 /// The values that are written to the key, one after the other.
-pub const PAST: [&str; 2] = ["1", "2"];
+pub(crate) const PAST: [&str; 2] = ["1", "2"];
 /// The revision after these writes. Older ones are compacted and cannot be read.
-pub const PAST_REVISION: i64 = 3;
+pub(crate) const PAST_REVISION: i64 = 3;
 
 /// A request, and the member that it is sent to.
-pub type NodeRequest = (NodeId, Call);
+pub(crate) type NodeRequest = (NodeId, Call);
 
 /// Narrows a difference down; none if it does not occur again or the time is over. Calls `progress` with the number of each
 /// request that is sent again, and with how many there are.
-pub async fn narrow(
+pub(crate) async fn narrow(
     system: &System,
     dir: &Path,
     events: &[Event],

@@ -1,6 +1,6 @@
 //! Systems whose nodes are real processes: the bundled store, etcd, and those that a system file describes.
 
-pub mod bisect_divergence;
+pub(crate) mod bisect_divergence;
 mod cluster;
 mod hosts;
 pub mod reproduce;

@@ -94,7 +94,7 @@ fn setup_commands() -> String {
 }
 
 /// Describes how to reproduce a lease that ends although it is renewed, after a pause of the leader.
-pub fn lease_ended<'a>(system: impl Into<EtcdBinary<'a>>, sentence: &str) -> String {
+pub(crate) fn lease_ended<'a>(system: impl Into<EtcdBinary<'a>>, sentence: &str) -> String {
     let EtcdBinary { name, program } = system.into();
     format!(
         "# A renewed lease expires after the leader was paused\n\n{}, three members on one machine.\n\n{}\n\n## \
@@ -164,7 +164,7 @@ fn etcdctl_command(call: &Call, endpoint: &str) -> String {
         Call::DeleteRange(request) => words(Request::RequestDeleteRange(request.clone())),
         Call::Range(request) => words(Request::RequestRange(request.clone())),
         // etcd has no messages.
-        Call::Message(_) => String::new(),
+        _ => String::new(),
     }
 }
 

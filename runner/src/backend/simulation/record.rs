@@ -27,6 +27,7 @@ pub fn program() -> String {
     format!("tribunal {}", env!("CARGO_PKG_VERSION"))
 }
 
+#[doc(hidden)]
 impl Test {
     /// Returns the record from which this run can be replayed. Only a simulation of a built-in workload has one.
     pub fn simulation_record(&self) -> Option<SimulatedPlan> {

@@ -86,7 +86,7 @@ pub(super) struct FormerIds {
 
 impl FormerIds {
     /// Adds those of one occurrence.
-    pub fn add(&mut self, id: &FailureId, output: Option<&CrashCause>) {
+    pub(crate) fn add(&mut self, id: &FailureId, output: Option<&CrashCause>) {
         // That was no failure then.
         if id.cause().last().is_some_and(|part| part == UNREADABLE_KEY) {
             return;
@@ -116,7 +116,7 @@ impl FormerIds {
 
     /// Returns true if a failure in the baseline of an earlier release is the one with this ID. Where its own ID stood
     /// for several failures, its sentences say which of them it was recorded for.
-    pub fn include(&self, known: &SeenFailure, id: &FailureId) -> bool {
+    pub(crate) fn include(&self, known: &SeenFailure, id: &FailureId) -> bool {
         let (known_id, _) = FailureId::with_faults(&known.id);
         if !self.ids.contains(&known_id.to_string()) {
             return false;
@@ -147,7 +147,7 @@ impl FormerIds {
 
     /// Returns true if the `failure` of an `[[accepted]]` entry is one of these IDs, or its beginning. `faults` are
     /// those of the failure now.
-    pub fn are_named_by(&self, entry: &str, faults: &str) -> bool {
+    pub(crate) fn are_named_by(&self, entry: &str, faults: &str) -> bool {
         let (start, last) = entry.rsplit_once('/').unwrap_or((entry, ""));
         // After a property alone, the last part may just as well be the words of another error.
         let is_faults = match start.contains('/') {

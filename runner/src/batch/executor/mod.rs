@@ -68,7 +68,7 @@ pub(crate) struct Batch<'a> {
 
 impl Batch<'_> {
     /// Runs the tests of `source` with `work`, on other threads. `work` must end soon after its flag is set.
-    pub fn run<S, R>(
+    pub(crate) fn run<S, R>(
         &self,
         source: &mut S,
         work: impl Fn(&S::Test, &Arc<AtomicBool>) -> S::Output + Sync,

@@ -34,7 +34,7 @@ const EXAMPLES_MAX: usize = 3;
 
 /// The accumulated results of a campaign's runs.
 #[derive(Clone, Debug)]
-pub struct Tally<'p> {
+pub(crate) struct Tally<'p> {
     plan: &'p CampaignPlan,
     cases: Vec<CaseSummary>,
     /// The properties of each case.
@@ -63,7 +63,7 @@ pub struct Comparison<'a> {
 
 impl<'p> Tally<'p> {
     /// Creates a tally without runs.
-    pub fn new(plan: &'p CampaignPlan) -> Self {
+    pub(crate) fn new(plan: &'p CampaignPlan) -> Self {
         let mut cases: Vec<CaseSummary> = plan
             .cases
             .iter()
@@ -121,7 +121,12 @@ impl<'p> Tally<'p> {
     }
 
     /// Returns the summary of the campaign. `problems` describes the results that are missing or could not be read.
-    pub fn finish(mut self, comparison: &Comparison<'_>, problems: Vec<String>, interrupted: bool) -> CampaignSummary {
+    pub(crate) fn finish(
+        mut self,
+        comparison: &Comparison<'_>,
+        problems: Vec<String>,
+        interrupted: bool,
+    ) -> CampaignSummary {
         let runs: u64 = self.cases.iter().map(|case| case.runs).sum();
         let planned: u64 = self.cases.iter().map(|case| case.planned).sum();
         for (case, sum) in self.cases.iter_mut().zip(&self.sums) {
@@ -337,7 +342,7 @@ fn untested_faults(coverage: &[Assessed]) -> String {
 }
 
 /// Returns the system that the flags of a run name.
-pub fn system_of(flags: &[String]) -> &str {
+pub(crate) fn system_of(flags: &[String]) -> &str {
     let named = flags.iter().find_map(|flag| flag.strip_prefix("--system="));
     named.unwrap_or(if is_exploration(flags) { "model" } else { "builtin" })
 }

@@ -43,7 +43,7 @@ pub(super) type FailureKey = (String, String);
 
 impl TrackedFailure {
     /// Returns its part in the outcome. The runs with a known failure are witnesses that there was no other one.
-    pub fn as_property(&self) -> Option<Assessed> {
+    pub(crate) fn as_property(&self) -> Option<Assessed> {
         let assessment = match self.failure.counts {
             true => Assessment::violated(""),
             false => Assessment::from_observation_count(self.failure.runs, String::new()),

@@ -64,7 +64,7 @@ pub(crate) struct RunCoverage<'a> {
 
 impl RunCoverage<'_> {
     /// Returns the properties for the machine, the faults and the leader.
-    pub fn properties(&self) -> Vec<Assessed> {
+    pub(crate) fn properties(&self) -> Vec<Assessed> {
         let mut properties = unavailable_feature_properties(self.spec);
         properties.extend(
             [
@@ -80,7 +80,7 @@ impl RunCoverage<'_> {
 
     /// Returns what follows the operations in the headline of a pass: the faults, the leader changes if any were seen,
     /// and everything that was not tested.
-    pub fn summary(&self, properties: &[Assessed]) -> String {
+    pub(crate) fn summary(&self, properties: &[Assessed]) -> String {
         let effective = self
             .faults
             .iter()

@@ -111,7 +111,7 @@ pub(crate) struct Evaluation {
 
 impl ObservedTest<'_> {
     /// Decides every property.
-    pub fn evaluate(&self) -> Evaluation {
+    pub(crate) fn evaluate(&self) -> Evaluation {
         let mut evaluation = Evaluation::default();
         let mut skipped = BTreeMap::<_, Vec<_>>::new();
         for (subject, rule) in rules::RULES {

@@ -52,7 +52,7 @@ pub(crate) struct StoredHistory<'a> {
 }
 
 impl<'a> ObservedTest<'a> {
-    pub fn of_live_run(live: &'a LiveRun<'a>) -> Self {
+    pub(crate) fn of_live_run(live: &'a LiveRun<'a>) -> Self {
         let FinishedRun { spec, seen, load, .. } = live.run;
         let events = live.checked.events;
         let activity = &live.checked.activity;
@@ -80,7 +80,7 @@ impl<'a> ObservedTest<'a> {
         }
     }
 
-    pub fn of_recorded_execution(spec: &'a RunSpec, execution: RecordedExecution<'a>) -> Self {
+    pub(crate) fn of_recorded_execution(spec: &'a RunSpec, execution: RecordedExecution<'a>) -> Self {
         let RecordedExecution {
             events,
             results,
@@ -115,7 +115,7 @@ impl<'a> ObservedTest<'a> {
     }
 
     /// `crash_states` sum up the evaluations of the test's executions.
-    pub fn of_crash_test(
+    pub(crate) fn of_crash_test(
         spec: &'a RunSpec,
         totals: Option<&'a CrashTestTotals>,
         crash_states: &'a [Assessed],
@@ -142,7 +142,7 @@ impl<'a> ObservedTest<'a> {
         }
     }
 
-    pub fn of_stored_history(stored: StoredHistory<'a>, allowed_gaps: &'a [CoverageGap]) -> Self {
+    pub(crate) fn of_stored_history(stored: StoredHistory<'a>, allowed_gaps: &'a [CoverageGap]) -> Self {
         let reason = stored.original.map_or(NoSystem, |_| NotStored);
         Self {
             spec: Err(reason),

@@ -94,7 +94,7 @@ pub(crate) struct MissedWrite<'a> {
 }
 
 impl MissedWrite<'_> {
-    pub fn finding(&self) -> Finding {
+    pub(crate) fn finding(&self) -> Finding {
         let (key, label) = key_and_label(self.write);
         let sentence = format!(
             "{} acknowledged `{label}` at {:.3} s, but {} did not have it when they restarted without the other nodes.",
@@ -126,7 +126,7 @@ impl MissedWrite<'_> {
 }
 
 impl QuorumProbes {
-    pub fn finding(&self, promise: QuorumPromise, events: &[Event]) -> Option<Finding> {
+    pub(crate) fn finding(&self, promise: QuorumPromise, events: &[Event]) -> Option<Finding> {
         let (probe, acknowledgment) = self.violation(promise)?;
         let able = match &probe.able[..] {
             [] => "no node".to_owned(),

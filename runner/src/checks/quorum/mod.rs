@@ -74,19 +74,19 @@ pub(super) fn properties(spec: &RunSpec, probes: Option<&QuorumProbes>, has_evid
 }
 
 impl QuorumProbes {
-    pub fn majority(&self) -> usize {
+    pub(crate) fn majority(&self) -> usize {
         self.replicas / 2 + 1
     }
 
     /// Returns the clearest probe that violates this promise or a weaker one.
-    pub fn violation(&self, promise: QuorumPromise) -> Option<(&Probe, &Acknowledgment)> {
+    pub(crate) fn violation(&self, promise: QuorumPromise) -> Option<(&Probe, &Acknowledgment)> {
         self.acknowledged()
             .filter(|(probe, _)| self.could_violate(probe, promise))
             .min_by_key(|(probe, _)| (probe.means.promise(), probe.able.len()))
     }
 
     /// Returns the probes for the run directory.
-    pub fn table(&self, workload: &str, promise: QuorumPromise) -> ProbeTable {
+    pub(crate) fn table(&self, workload: &str, promise: QuorumPromise) -> ProbeTable {
         let records = self.probes.iter().map(|probe| {
             let is_acknowledged = matches!(probe.response, ProbeResponse::Acknowledged(_));
             probe.to_record(self.voters.len(), is_acknowledged && self.could_violate(probe, promise))

@@ -115,7 +115,7 @@ pub(crate) enum Obstacle {
 
 impl Probe {
     /// Returns the reason why it is neither a witness nor an acknowledgment.
-    pub fn gap(&self) -> Option<Obstacle> {
+    pub(crate) fn gap(&self) -> Option<Obstacle> {
         let kind = self.kinds[0];
         match self.response {
             ProbeResponse::Acknowledged(_) | ProbeResponse::Waited => None,
@@ -129,7 +129,7 @@ impl Probe {
         }
     }
 
-    pub fn to_record(&self, voters: usize, is_violation: bool) -> ProbeRecord {
+    pub(crate) fn to_record(&self, voters: usize, is_violation: bool) -> ProbeRecord {
         let milliseconds = |time: Duration| time.as_micros().div_ceil(1_000) as u64;
 
         let mut record = ProbeRecord::default();
@@ -164,14 +164,14 @@ impl Probe {
 }
 
 impl Means {
-    pub fn promise(self) -> QuorumPromise {
+    pub(crate) fn promise(self) -> QuorumPromise {
         match self {
             Self::Pause | Self::Cut => QuorumPromise::Replicated,
             Self::HoldSyncs => QuorumPromise::Durable,
         }
     }
 
-    pub fn describe(self) -> &'static str {
+    pub(crate) fn describe(self) -> &'static str {
         match self {
             Self::Pause => "paused",
             Self::Cut => "cut off from all other nodes",
@@ -182,7 +182,7 @@ impl Means {
 
 impl ProbeResponse {
     /// Returns a number that is higher the more the response shows.
-    pub fn strength(&self) -> u8 {
+    pub(crate) fn strength(&self) -> u8 {
         match self {
             Self::Unsent => 0,
             Self::Rejected { .. } => 1,
@@ -195,7 +195,7 @@ impl ProbeResponse {
 
 impl Obstacle {
     /// Returns true if the probes worked, but their writes did not wait.
-    pub fn is_missing_witness(&self) -> bool {
+    pub(crate) fn is_missing_witness(&self) -> bool {
         matches!(self, Self::Rejected { .. } | Self::TooBrief { .. })
     }
 }

@@ -59,7 +59,7 @@ pub(crate) struct StuckFollower {
 }
 
 impl StatusLog {
-    pub fn add(&mut self, sample: StatusSample) {
+    pub(crate) fn add(&mut self, sample: StatusSample) {
         let previous = self.latest.insert(sample.node, sample.clone());
         if previous
             .is_some_and(|previous| (previous.incarnation, &previous.status) == (sample.incarnation, &sample.status))
@@ -80,25 +80,25 @@ impl StatusLog {
     }
 
     /// Returns the samples that differ from the one before, in order of time.
-    pub fn changes(&self) -> &[StatusSample] {
+    pub(crate) fn changes(&self) -> &[StatusSample] {
         &self.changes
     }
 
-    pub fn latest(&self, node: NodeId) -> Option<&StatusSample> {
+    pub(crate) fn latest(&self, node: NodeId) -> Option<&StatusSample> {
         self.latest.get(&node)
     }
 
     /// Returns the number of terms in which a node has claimed to lead.
-    pub fn led_terms(&self) -> usize {
+    pub(crate) fn led_terms(&self) -> usize {
         self.leaders.len()
     }
 
-    pub fn has_digests(&self) -> bool {
+    pub(crate) fn has_digests(&self) -> bool {
         !self.digests.is_empty()
     }
 
     /// Returns true if a digest of this node has equaled that of another.
-    pub fn has_agreed(&self, node: NodeId) -> bool {
+    pub(crate) fn has_agreed(&self, node: NodeId) -> bool {
         self.agreed.contains_key(&node)
     }
 

@@ -85,7 +85,7 @@ fn never_compared_property() -> Assessed {
 
 impl StatusLog {
     /// Returns a finding for each conflict that these checks forbid.
-    pub fn safety_findings(&self, checks: StatusChecks) -> impl Iterator<Item = Finding> {
+    pub(crate) fn safety_findings(&self, checks: StatusChecks) -> impl Iterator<Item = Finding> {
         let two_leaders = self
             .two_leaders
             .as_ref()
@@ -189,7 +189,7 @@ impl Conflict {
         format!("They reported that in their statuses: {first}, and {second}.")
     }
 
-    pub fn describe_digests(&self) -> String {
+    pub(crate) fn describe_digests(&self) -> String {
         let [first, second] = [&self.first, &self.second].map(|one| {
             let digest = one.status.digest.as_deref().unwrap_or_default();
             format!("{} had digest {digest} at {}", one.node, moment(one.time_ns))

@@ -6,8 +6,9 @@ use itertools::Itertools as _;
 use tribunal_history::campaign::CampaignCase;
 
 use super::file::{Block, CampaignFile, FileError, RUNS_MAX, Setting};
+pub(crate) use crate::batch::plan::Planned;
 use crate::batch::plan::{CASES_MAX, redact_cases, sanitize_name, system_in_case_name};
-pub use crate::batch::plan::{Planned, contains, fixed_seed, runs, split_command};
+pub use crate::batch::plan::{contains, fixed_seed, runs, split_command};
 use crate::batch::summary::system_of;
 
 /// A combination of one value for each setting of a block: the flags of one `tribunal run`.
@@ -21,7 +22,7 @@ pub struct Combination<'f> {
 
 impl Combination<'_> {
     /// Returns the flags of `tribunal run`, without setting number `left_out`.
-    pub fn words_without(&self, left_out: Option<usize>) -> Vec<String> {
+    pub(crate) fn words_without(&self, left_out: Option<usize>) -> Vec<String> {
         let chosen = self.chosen.iter().enumerate();
         chosen
             .filter(|(index, _)| Some(*index) != left_out)

@@ -43,7 +43,7 @@ pub(super) struct OtherCommand(Vec<String>);
 
 impl OtherCommand {
     /// Returns the command of a case with these flags, or `None` if it is `run`.
-    pub fn parse(flags: &[String]) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn parse(flags: &[String]) -> anyhow::Result<Option<Self>> {
         let (name, flags) = split_command(flags);
         if name == "run" {
             return Ok(None);
@@ -62,7 +62,7 @@ impl OtherCommand {
     }
 
     /// Runs the command with `dir` for its runs. Returns its record, and the directory of its report.
-    pub fn run(&self, dir: &Path, abort: &AtomicBool) -> anyhow::Result<(RunRecord, Option<PathBuf>)> {
+    pub(crate) fn run(&self, dir: &Path, abort: &AtomicBool) -> anyhow::Result<(RunRecord, Option<PathBuf>)> {
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let [output, errors] = ["stdout", "stderr"].map(|name| dir.join(name));
         let mut child = Command::new(helper::path())

@@ -58,5 +58,5 @@ pub(crate) struct RunsTable {
 
 impl RunsTable {
     /// The fields that do not become settings of the cases.
-    pub const KEYS: &[&str] = &["name", "seeds", "repeat", "bug"];
+    pub(crate) const KEYS: &[&str] = &["name", "seeds", "repeat", "bug"];
 }

@@ -18,7 +18,7 @@ use tribunal_world_process::system::file::Spanned as Located;
 use super::command;
 use super::document::{Document, RunsTable};
 use super::resolve::allowed_flag_names;
-pub use crate::batch::plan::RUNS_MAX;
+pub(crate) use crate::batch::plan::RUNS_MAX;
 use crate::batch::plan::sanitize_name;
 use crate::config::accepted::{parse_accepted_table, require_non_empty, to_unquoted_string};
 use crate::config::settings::values::positive_duration;
@@ -79,7 +79,7 @@ pub struct Setting {
 
 impl Setting {
     /// Returns the flag with this value, as a word of a command line.
-    pub fn word(&self, value: &str) -> String {
+    pub(crate) fn word(&self, value: &str) -> String {
         match value {
             "" => format!("--{}", self.flag),
             value => format!("--{}={value}", self.flag),
@@ -101,7 +101,7 @@ impl Source {
     }
 
     /// Creates an error at a position.
-    pub fn error(&self, at: &Range<usize>, message: impl fmt::Display) -> FileError {
+    pub(crate) fn error(&self, at: &Range<usize>, message: impl fmt::Display) -> FileError {
         let before = self.text.get(..at.start).unwrap_or(&self.text);
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
         FileError::Wrong {

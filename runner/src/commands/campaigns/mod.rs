@@ -1,7 +1,7 @@
 //! Campaigns: many runs that one file describes, shared among machines and compared with earlier ones.
 //!
 //! [`Campaign`] loads a file and executes its runs into [`Results`], which can also merge [`Shards`]. Below them,
-//! [`mod@file`] parses campaign files, [`cases`] turns them into runs, [`folder`] stores the results, [`failure`] gives
+//! [`mod@file`] parses campaign files, [`cases`] turns them into runs, [`folder`] stores the results, `failure` gives
 //! failures a fingerprint, and [`summary`] tells new failures from known ones.
 
 pub mod cases;
@@ -13,10 +13,10 @@ mod merge;
 mod regression;
 mod resolve;
 
-pub use self::execute::{Campaign, RunCounts};
+pub use self::execute::Campaign;
 pub use self::merge::Shards;
 #[doc(hidden)]
-pub use self::regression::{FailureRate, Regression, RegressionError};
+pub use self::regression::{FailureRate, Regression};
 pub(crate) use self::resolve::RESERVED;
 pub use crate::batch::results::Results;
 pub use crate::batch::resume::{Earlier, Reuse};

@@ -53,7 +53,7 @@ pub(super) struct ResolvedCase {
 
 impl ResolvedCase {
     /// Returns the time of its faults and probes.
-    pub fn planned_time(&self, is_short_of_time: bool) -> Duration {
+    pub(crate) fn planned_time(&self, is_short_of_time: bool) -> Duration {
         self.time_limit + self.probe_time
             - if is_short_of_time {
                 self.additions
@@ -157,7 +157,7 @@ fn condense_clap_error(text: &str) -> String {
         .take_while(|line| !line.starts_with("Usage:"))
         .filter(|line| !line.is_empty() && !line.starts_with("For more information"))
         .join("; ");
-    text.strip_prefix("error: ").unwrap_or(&text).to_owned()
+    text.trim_prefix("error: ").to_owned()
 }
 
 /// The reason why a case cannot run.

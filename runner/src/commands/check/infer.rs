@@ -14,7 +14,11 @@ use crate::support::program::program;
 const FUNCTIONS_MAX: usize = 12;
 
 /// Infers the specification from the operations.
-pub fn infer_specification(guess: Guess, events: &[Event], origin: &HistorySource<'_>) -> anyhow::Result<String> {
+pub(crate) fn infer_specification(
+    guess: Guess,
+    events: &[Event],
+    origin: &HistorySource<'_>,
+) -> anyhow::Result<String> {
     let known: Vec<&str> = tribunal_checker::specifications()
         .iter()
         .map(|known| known.name)

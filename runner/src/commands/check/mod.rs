@@ -32,15 +32,13 @@ mod transactions;
 mod trials;
 mod witness;
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 
 use tribunal_checker::{Consistency, Options};
 use tribunal_history::Value;
 use tribunal_history::import::Mapping;
 
-pub use self::decide::Decision;
-pub use self::export::{Export, ExportFormat};
+pub use self::export::ExportFormat;
 pub use self::follow::FollowResult;
 pub use self::input::{HistoryInput, first_existing_file};
 pub use self::report::unfinished_report;
@@ -113,13 +111,13 @@ pub enum InitialState {
 }
 
 impl std::str::FromStr for InitialState {
-    type Err = Infallible;
+    type Err = !;
 
-    fn from_str(text: &str) -> Result<Self, Infallible> {
+    fn from_str(text: &str) -> Result<Self, !> {
         Ok(match text {
             "unknown" => Self::Unknown,
             "nil" | "null" => Self::Value(Value::Null),
-            _ => Self::Value(match text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+            _ => Self::Value(match text.strip_circumfix('"', '"') {
                 Some(quoted) => quoted.into(),
                 None => values::value(text)?,
             }),

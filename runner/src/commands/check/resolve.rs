@@ -43,12 +43,12 @@ pub(super) struct ResolvedHistory<'a> {
 
 impl ResolvedHistory<'_> {
     /// Returns the main model; `None` for the default of the specification.
-    pub fn model(&self) -> Option<Consistency> {
+    pub(crate) fn model(&self) -> Option<Consistency> {
         self.models.first().copied()
     }
 
     /// Returns true if the objects start in another state than the default one, which the engines for streams assume.
-    pub fn has_initial_state(&self, specification: &str) -> bool {
+    pub(crate) fn has_initial_state(&self, specification: &str) -> bool {
         self.settings
             .initial
             .as_ref()
@@ -56,12 +56,12 @@ impl ResolvedHistory<'_> {
     }
 
     /// Returns true if the events are not those of the stream, which has the watches of etcd's report as reads.
-    pub fn is_of_watches(&self) -> bool {
+    pub(crate) fn is_of_watches(&self) -> bool {
         self.stream.format() == Format::Etcd && self.settings.specification.as_deref() == Some(watches::SPECIFICATION)
     }
 
     /// Returns the specification, and infers it from all events if it is still open.
-    pub fn complete_specification(&mut self, events: &[Event]) -> anyhow::Result<String> {
+    pub(crate) fn complete_specification(&mut self, events: &[Event]) -> anyhow::Result<String> {
         let name = match self.settings.specification.take() {
             Some(name) => name,
             None if self.stream.format().is_own() => infer_specification(guess_own(events), events, &self.origin)?,
@@ -268,7 +268,7 @@ impl<'a> HistoryCheck<'a> {
             self.note(&format!(
                 "the history has no timestamps, so it is checked against {STRONGEST}"
             ));
-            models.push(STRONGEST.into());
+            models.push(STRONGEST);
         }
         Ok(())
     }

@@ -43,7 +43,7 @@ const LINES_MAX: usize = 12;
 
 /// The file that events came from, for messages in its own terms.
 #[derive(Clone)]
-pub struct HistorySource<'a> {
+pub(crate) struct HistorySource<'a> {
     history: &'a Path,
     positions: EventPositions,
     /// See [`Stream::origins`].
@@ -55,7 +55,7 @@ pub struct HistorySource<'a> {
 }
 
 impl<'a> HistorySource<'a> {
-    pub fn from_stream(stream: &Stream, history: &'a Path, options: &ReadOptions) -> Self {
+    pub(crate) fn from_stream(stream: &Stream, history: &'a Path, options: &ReadOptions) -> Self {
         let positions = stream.positions();
         let clients = stream.origins();
         let settings = stream.settings();
@@ -71,13 +71,13 @@ impl<'a> HistorySource<'a> {
     }
 
     /// Adds the file and the position to an error.
-    pub fn add_location_to_error(&self, error: CheckError) -> anyhow::Error {
+    pub(crate) fn add_location_to_error(&self, error: CheckError) -> anyhow::Error {
         let seq = error.event();
         anyhow!(error).context(format!("{}: cannot be checked", self.format_location(seq)))
     }
 
     /// Returns the file, with the line and the column of an event if they are known.
-    pub fn format_location(&self, seq: Option<Seq>) -> String {
+    pub(crate) fn format_location(&self, seq: Option<Seq>) -> String {
         let position = seq.and_then(|seq| {
             let of_row = self.positions.iter().find(|(other, _)| *other == seq);
             // Opening a named pipe again would wait for a writer.
@@ -92,7 +92,7 @@ impl<'a> HistorySource<'a> {
     }
 
     /// Returns the positions of the rows that complete a finding's operations.
-    pub fn completion_positions(&self, finding: &Finding) -> Vec<Position> {
+    pub(crate) fn completion_positions(&self, finding: &Finding) -> Vec<Position> {
         let ends: BTreeSet<u64> = finding
             .operations
             .iter()
@@ -106,7 +106,7 @@ impl<'a> HistorySource<'a> {
     }
 
     /// Returns true if the verdict on a history that begins with `first` depends on the clients of all its operations.
-    pub fn needs_all_clients(&self, specification: &str, model: Option<Consistency>, first: &[Event]) -> bool {
+    pub(crate) fn needs_all_clients(&self, specification: &str, model: Option<Consistency>, first: &[Event]) -> bool {
         let may_lack_sessions = model.is_some_and(is_session_order_model) && has_one_client_per_operation(first);
         let has_renumbered_owners = specification == "reentrant-mutex" && !self.clients.is_empty();
         has_renumbered_owners || (may_lack_sessions && !self.lacks_clients)
@@ -114,7 +114,7 @@ impl<'a> HistorySource<'a> {
 
     /// Limits a verdict to what the file says about the order of each client's operations. Returns true if that leaves
     /// its model untested.
-    pub fn limit_verdict_to_known_sessions(&self, verdict: &mut HistoryVerdict, events: &[Event]) -> bool {
+    pub(crate) fn limit_verdict_to_known_sessions(&self, verdict: &mut HistoryVerdict, events: &[Event]) -> bool {
         let is_pass = verdict.outcome == Outcome::Pass;
         if !is_session_order_model(verdict.consistency) {
             return false;
@@ -147,7 +147,7 @@ impl<'a> HistorySource<'a> {
     }
 
     /// Keeps a client the owner of its reentrant locks after it continued as another process.
-    pub fn assign_lock_owners(&self, specification: &str, events: &mut [Event]) {
+    pub(crate) fn assign_lock_owners(&self, specification: &str, events: &mut [Event]) {
         for event in events.iter_mut().filter(|_| specification == "reentrant-mutex") {
             if let Event::Invoke(call) = event
                 && let Some(client) = self.clients.get(&call.process)
@@ -161,7 +161,7 @@ impl<'a> HistorySource<'a> {
     }
 
     /// Names the clients in the findings as the file does, and adds the lines of their operations.
-    pub fn annotate_findings(&self, judgement: &mut HistoryVerdict) {
+    pub(crate) fn annotate_findings(&self, judgement: &mut HistoryVerdict) {
         for finding in &mut judgement.findings {
             for operation in &mut finding.operations {
                 operation.process = *self.clients.get(&operation.process).unwrap_or(&operation.process);

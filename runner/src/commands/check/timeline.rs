@@ -2,7 +2,6 @@
 
 use std::borrow::Borrow;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::ops::Range;
 
 use tribunal_checker::long_registers::LongRegisters;
@@ -35,7 +34,7 @@ impl HistoryCheck<'_> {
 
         if decision.events.iter().any(is_operation) {
             let is_cut = is_plain && decision.events.len() as u64 > SAMPLE_EVENTS;
-            let events = decision.events.iter().map(Ok::<_, Infallible>);
+            let events = decision.events.iter().map(Ok::<_, !>);
             return Ok(is_cut.then(|| select(events, findings)).transpose()?);
         }
         if decision.is_whole || !is_plain && findings.is_empty() {

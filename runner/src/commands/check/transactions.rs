@@ -11,7 +11,7 @@ use crate::checks::streamed::{HistoryCounts, StreamedHistory};
 
 /// Checks the events `first`, and then the rest of `stream`. Returns `None` if the whole history must be loaded after
 /// all: it needs a search of its events, or one of them is malformed, which is then reported with its line.
-pub fn check_streaming(
+pub(crate) fn check_streaming(
     long: LongHistory,
     first: &[Event],
     stream: &mut Stream,

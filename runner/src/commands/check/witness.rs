@@ -46,7 +46,7 @@ impl MissingWitness {
     }
 
     /// Makes a pass untested. A short history may be an example of concurrent operations, so it only names the gap.
-    pub fn limit(self, verdict: &mut HistoryVerdict) {
+    pub(crate) fn limit(self, verdict: &mut HistoryVerdict) {
         let reason = self.reason();
         if (verdict.operations as u64) < SHORT_HISTORY {
             verdict.add_gap(&format!("lost writes and stale reads, since {reason}"));
@@ -81,7 +81,7 @@ struct OpenOperation {
 
 impl WitnessSearch {
     /// Returns true if the rule applies to a verdict: real time must order the operations on objects.
-    pub fn applies_to(verdict: &HistoryVerdict) -> bool {
+    pub(crate) fn applies_to(verdict: &HistoryVerdict) -> bool {
         let model = verdict.consistency;
         let has_real_time = model == Consistency::CounterBounds
             || matches!(model, Consistency::Linearizable | Consistency::StrictSerializable);
@@ -89,7 +89,7 @@ impl WitnessSearch {
     }
 
     /// Takes the next event. Returns true once the read is found.
-    pub fn add(&mut self, event: EventView<'_>) -> bool {
+    pub(crate) fn add(&mut self, event: EventView<'_>) -> bool {
         match event {
             _ if self.is_found => {}
             EventView::Invoke(call) => {
@@ -129,7 +129,7 @@ impl WitnessSearch {
     }
 
     /// Returns the reason why the events so far have no such read; `None` if they have one.
-    pub fn missing(&self) -> Option<MissingWitness> {
+    pub(crate) fn missing(&self) -> Option<MissingWitness> {
         match self.is_found {
             true => None,
             false if self.written.is_empty() => Some(MissingWitness::NoWrite),

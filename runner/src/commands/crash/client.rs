@@ -38,12 +38,12 @@ pub(super) struct CrashClient<'a> {
 
 impl<'a> CrashClient<'a> {
     /// Creates client `number` of the workload.
-    pub fn for_workload(session: &'a ClusterSession<'a>, number: u32, node: NodeId) -> Self {
+    pub(crate) fn for_workload(session: &'a ClusterSession<'a>, number: u32, node: NodeId) -> Self {
         Self::new(session, number, number, node)
     }
 
     /// Creates the client of a node for a recovery that follows `depth` earlier runs.
-    pub fn for_recovery(session: &'a ClusterSession<'a>, depth: u32, node: NodeId) -> Self {
+    pub(crate) fn for_recovery(session: &'a ClusterSession<'a>, depth: u32, node: NodeId) -> Self {
         let spec = &session.executor.spec;
         let index = spec.clients.count + (depth - 1) * u32::from(spec.cluster.nodes) + u32::from(node.0 - 1);
 
@@ -78,7 +78,7 @@ impl<'a> CrashClient<'a> {
     }
 
     /// Draws the workload's next operation, and notes its keys for the recoveries to read.
-    pub fn next_operation(&mut self, rng: &mut ChaCha8Rng) -> Op {
+    pub(crate) fn next_operation(&mut self, rng: &mut ChaCha8Rng) -> Op {
         let op = self.generator.next(rng);
         let keys = &mut self.session.execution.borrow_mut().keys;
         keys.extend(self.generator.touched(&op));
@@ -86,13 +86,13 @@ impl<'a> CrashClient<'a> {
     }
 
     /// Writes to a key until that succeeds.
-    pub async fn write(&mut self, key: &str) -> Result<(), Symptom> {
+    pub(crate) async fn write(&mut self, key: &str) -> Result<(), Symptom> {
         self.retry(WRITES_FAIL, |generator| generator.write(key)).await
     }
 
     /// Like [`CrashClient::write`], but an indeterminate attempt does not retire the client's own process. Its reads before
     /// and after the write then count as those of one reader.
-    pub async fn write_as_other_process(&mut self, key: &str) -> Result<(), Symptom> {
+    pub(crate) async fn write_as_other_process(&mut self, key: &str) -> Result<(), Symptom> {
         let own = self.recorder.client;
         self.recorder.client += generator_count(&self.session.executor.spec);
         let written = self.write(key).await;
@@ -101,7 +101,11 @@ impl<'a> CrashClient<'a> {
     }
 
     /// Performs operations until one succeeds. `kind` is the symptom if none does.
-    pub async fn retry(&mut self, kind: SymptomKind, next: impl Fn(&mut dyn Generator) -> Op) -> Result<(), Symptom> {
+    pub(crate) async fn retry(
+        &mut self,
+        kind: SymptomKind,
+        next: impl Fn(&mut dyn Generator) -> Op,
+    ) -> Result<(), Symptom> {
         let patience = self.session.patience;
         let began = Instant::now();
         loop {
@@ -121,7 +125,7 @@ impl<'a> CrashClient<'a> {
     }
 
     /// Performs one operation, and returns the reason if it did not succeed.
-    pub async fn perform(&mut self, op: &Op) -> Result<(), OperationError> {
+    pub(crate) async fn perform(&mut self, op: &Op) -> Result<(), OperationError> {
         self.perform_within(op, self.timeout()).await
     }
 
@@ -135,7 +139,7 @@ impl<'a> CrashClient<'a> {
     }
 
     /// Performs the liveness check of a run through the client's node.
-    pub async fn check_liveness(&mut self) -> NodeProgress {
+    pub(crate) async fn check_liveness(&mut self) -> NodeProgress {
         let bound = self.session.patience;
 
         // The start of a client process must not count against the node. The check itself retries after a failure.
@@ -146,7 +150,7 @@ impl<'a> CrashClient<'a> {
     }
 
     /// Performs the final reads of a run through the client's node.
-    pub async fn read_all(&mut self, keys: &BTreeSet<String>) -> Result<(), Symptom> {
+    pub(crate) async fn read_all(&mut self, keys: &BTreeSet<String>) -> Result<(), Symptom> {
         let mut keys = keys.clone();
         let Some(first) = keys.pop_first() else { return Ok(()) };
 
@@ -174,7 +178,7 @@ impl<'a> CrashClient<'a> {
 
     /// Returns the worker for requests that are repeated until they succeed. Recording disks are slow, so one of them may take a
     /// good part of the time.
-    pub fn patient_worker(&mut self) -> (Worker<'_, ToolEnv, BoxClient, StepRecorder>, &mut dyn Generator) {
+    pub(crate) fn patient_worker(&mut self) -> (Worker<'_, ToolEnv, BoxClient, StepRecorder>, &mut dyn Generator) {
         self.worker_and_generator(self.timeout().max(self.session.patience / 4))
     }
 

@@ -42,7 +42,7 @@ pub(super) struct ExecutionVerdict {
 
 impl ClusterExecutor<'_> {
     /// Evaluates the run that has just ended, and adds its output to the test's.
-    pub fn evaluate(
+    pub(crate) fn evaluate(
         &self,
         execution: &ExecutionRecord,
         events: &[Event],
@@ -66,7 +66,7 @@ impl ClusterExecutor<'_> {
     }
 
     /// Returns true if a variant of a history alone shows a violation.
-    pub fn is_invalid(&self, events: &[Event]) -> anyhow::Result<bool> {
+    pub(crate) fn is_invalid(&self, events: &[Event]) -> anyhow::Result<bool> {
         let execution = ExecutionRecord::default();
         let verdict = evaluate_execution(
             &self.spec,

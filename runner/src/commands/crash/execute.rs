@@ -115,7 +115,11 @@ pub(super) struct ClusterSession<'a> {
 }
 
 impl<'a> ClusterExecutor<'a> {
-    pub fn open(shared: &'a SharedSearchState, mut variation: SettingsVariation, dir: PathBuf) -> anyhow::Result<Self> {
+    pub(crate) fn open(
+        shared: &'a SharedSearchState,
+        mut variation: SettingsVariation,
+        dir: PathBuf,
+    ) -> anyhow::Result<Self> {
         let spec = shared.test.spec.with_variation(&variation);
         let mut config = shared
             .test
@@ -138,7 +142,7 @@ impl<'a> ClusterExecutor<'a> {
         })
     }
 
-    pub fn roles(&self) -> NodeRoles {
+    pub(crate) fn roles(&self) -> NodeRoles {
         let cluster = self.cluster.cluster();
         let nodes = cluster.hosts().into_iter();
         let (replicas, supporting) = nodes.clone().partition(|node| cluster.serves_clients(*node));
@@ -151,7 +155,7 @@ impl<'a> ClusterExecutor<'a> {
         }
     }
 
-    pub fn connect(&self, number: u32, node: NodeId) -> BoxClient {
+    pub(crate) fn connect(&self, number: u32, node: NodeId) -> BoxClient {
         let cluster = self.cluster.cluster();
         self.spec.clients.factory.client(&ClientContext {
             world: &ProcessWorld::new(self.env.clone(), cluster),
@@ -162,7 +166,7 @@ impl<'a> ClusterExecutor<'a> {
     }
 
     /// Returns the end of each node's output in the last run.
-    pub fn log_tails(&self) -> BTreeMap<NodeId, String> {
+    pub(crate) fn log_tails(&self) -> BTreeMap<NodeId, String> {
         let nodes = self.cluster.cluster().hosts().into_iter();
         nodes
             .map(|node| (node, log_tail(&self.cluster.log(node), 200)))
@@ -170,7 +174,7 @@ impl<'a> ClusterExecutor<'a> {
     }
 
     /// Runs a script on nodes that have these files, and kills them afterward. Returns `None` if the test was stopped.
-    pub async fn execute(
+    pub(crate) async fn execute(
         &self,
         files: &ClusterFiles,
         settings: RecordingSettings,

@@ -50,18 +50,18 @@ pub(super) enum FailureCondition {
 
 impl FailedState {
     /// Returns true if it fails in the same way as `other`.
-    pub fn is_same_failure(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_failure(&self, other: &Self) -> bool {
         let needs_reads = |failed: &Self| failed.conditions.contains(&FailureCondition::ReadAfterKill);
         self.symptom.is_same_symptom(&other.symptom) && needs_reads(self) == needs_reads(other)
     }
 
-    pub fn is_possible_on_ext4(&self) -> bool {
+    pub(crate) fn is_possible_on_ext4(&self) -> bool {
         !self.conditions.contains(&FailureCondition::Posix)
     }
 
     /// Returns the conditions that identify its cause. The step of the tour counts only if neither a message nor a lost change
     /// does, since most bugs show in several steps.
-    pub fn causal_conditions(&self) -> BTreeSet<FailureCondition> {
+    pub(crate) fn causal_conditions(&self) -> BTreeSet<FailureCondition> {
         let mut conditions = self.conditions.clone();
         if self.symptom.cause.is_some() || conditions.iter().any(|one| matches!(one, FailureCondition::Loses(_))) {
             conditions.retain(|condition| !matches!(condition, FailureCondition::Step(_)));
@@ -89,7 +89,7 @@ pub(super) struct CrashFinding {
 
 impl CrashFinding {
     /// Creates a finding without files. `when` is a phrase such as `after a crash`, and `cause` a clause for the headline.
-    pub fn new(mut symptom: Symptom, when: &str, cause: &str, explanation: &str, history: Vec<Event>) -> Self {
+    pub(crate) fn new(mut symptom: Symptom, when: &str, cause: &str, explanation: &str, history: Vec<Event>) -> Self {
         let property = BuiltInProperty::CrashRecovery.id();
         let kind = symptom.finding_kind();
         let (effect, mut finding) = match symptom.finding.take() {
@@ -124,7 +124,7 @@ impl CrashFinding {
         }
     }
 
-    pub fn from_failed_state(failed: FailedState, executor: &ClusterExecutor<'_>) -> Self {
+    pub(crate) fn from_failed_state(failed: FailedState, executor: &ClusterExecutor<'_>) -> Self {
         let cause = explain::describe_cause(&failed.state);
         let explanation = explain::explain_failure(&failed) + &executor.variation.describe();
         Self {
@@ -142,7 +142,7 @@ impl CrashFinding {
         }
     }
 
-    pub fn summary(&self) -> FindingSummary {
+    pub(crate) fn summary(&self) -> FindingSummary {
         let is_loss = |condition: &FailureCondition| matches!(condition, FailureCondition::Loses(_));
         FindingSummary {
             kind: self.kind.clone(),
@@ -151,7 +151,7 @@ impl CrashFinding {
         }
     }
 
-    pub fn from_workload_failure(
+    pub(crate) fn from_workload_failure(
         symptom: Symptom,
         execution: &ExecutionRecord,
         history: Vec<Event>,
@@ -188,7 +188,7 @@ impl CrashFinding {
     }
 
     /// Says that the state does not always fail.
-    pub fn note_failure_rate(&mut self, failures: u32, recoveries: u32) {
+    pub(crate) fn note_failure_rate(&mut self, failures: u32, recoveries: u32) {
         let rate = format!("failed in {failures} of {recoveries} recoveries from the same files");
         self.headline += &format!(" · it {rate}");
         let lead = format!("This state {rate}, which suggests a race, or state outside {{data}}. ");
@@ -196,13 +196,13 @@ impl CrashFinding {
     }
 
     /// Returns true if a failure has the same symptom, and meets all conditions of this finding.
-    pub fn explains(&self, symptom: &Symptom, conditions: &BTreeSet<FailureCondition>) -> bool {
+    pub(crate) fn explains(&self, symptom: &Symptom, conditions: &BTreeSet<FailureCondition>) -> bool {
         self.symptom.is_same_symptom(symptom) && self.conditions.is_subset(conditions)
     }
 
     /// Returns true if the store has printed the same message after the same losses. When the crash came is then no reason
     /// to list both findings.
-    pub fn is_same_cause(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_cause(&self, other: &Self) -> bool {
         let mut differences = self.conditions.symmetric_difference(&other.conditions);
         self.symptom.is_same_symptom(&other.symptom)
             && self.symptom.cause.is_some()
@@ -210,7 +210,7 @@ impl CrashFinding {
     }
 
     /// Combines two findings of one cause. The more serious one remains as the example.
-    pub fn merge(self, other: Self) -> Self {
+    pub(crate) fn merge(self, other: Self) -> Self {
         let (mut kept, dropped) = if other.severity_sort_key() < self.severity_sort_key() {
             (other, self)
         } else {
@@ -223,7 +223,7 @@ impl CrashFinding {
     }
 
     /// Returns a key that sorts the most serious finding first, and among those one that can be started again.
-    pub fn severity_sort_key(&self) -> impl Ord + use<> {
+    pub(crate) fn severity_sort_key(&self) -> impl Ord + use<> {
         use FailureCondition::{DuringTour, NoResponse, Posix, ReadAfterKill, SecondCrash};
         let has = [ReadAfterKill, NoResponse, Posix, SecondCrash, DuringTour].map(|one| self.conditions.contains(&one));
         (has, self.conditions.len())

@@ -33,16 +33,16 @@ pub(super) struct ClientOperation {
 }
 
 impl ClientOperation {
-    pub fn is_ok(&self) -> bool {
+    pub(crate) fn is_ok(&self) -> bool {
         matches!(self.completion, Some(Completion::Ok(_)))
     }
 
-    pub fn is_acknowledged_write(&self) -> bool {
+    pub(crate) fn is_acknowledged_write(&self) -> bool {
         self.is_ok() && self.role.is_write()
     }
 
     /// Returns the operation as it stands if the nodes go down at this time, before its result counts.
-    pub fn interrupted_at(&self, time_ns: u64) -> Self {
+    pub(crate) fn interrupted_at(&self, time_ns: u64) -> Self {
         Self {
             completion: None,
             completed_ns: self.completed_ns.min(time_ns),
@@ -51,14 +51,14 @@ impl ClientOperation {
     }
 
     /// Returns the reason if it has ended without success.
-    pub fn error(&self) -> Option<&str> {
+    pub(crate) fn error(&self) -> Option<&str> {
         match self.completion.as_ref()? {
             Completion::Fail(cause) | Completion::Info(cause) => Some(&cause.text),
             Completion::Ok(_) => None,
         }
     }
 
-    pub fn revision(&self) -> Option<i64> {
+    pub(crate) fn revision(&self) -> Option<i64> {
         match &self.completion {
             Some(Completion::Ok(reply)) => Some(reply.revision?.0),
             _ => None,

@@ -56,7 +56,11 @@ pub(super) struct Nodes<'a> {
 }
 
 impl<'a> Nodes<'a> {
-    pub fn new(cluster: &'a RecordedCluster, initial_files: &'a ClusterFiles, settings: RecordingSettings) -> Self {
+    pub(crate) fn new(
+        cluster: &'a RecordedCluster,
+        initial_files: &'a ClusterFiles,
+        settings: RecordingSettings,
+    ) -> Self {
         Self {
             cluster,
             initial_files,
@@ -68,12 +72,12 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    pub fn all(&self) -> Vec<NodeId> {
+    pub(crate) fn all(&self) -> Vec<NodeId> {
         self.initial_files.keys().copied().collect()
     }
 
     /// Returns those of `nodes` to which clients connect.
-    pub fn client_facing_nodes(&self, nodes: &[NodeId]) -> Vec<NodeId> {
+    pub(crate) fn client_facing_nodes(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         let cluster = self.cluster.cluster();
         nodes
             .iter()
@@ -82,7 +86,7 @@ impl<'a> Nodes<'a> {
             .collect()
     }
 
-    pub fn is_up(&self, node: NodeId) -> bool {
+    pub(crate) fn is_up(&self, node: NodeId) -> bool {
         self.up.borrow().contains(&node)
     }
 
@@ -91,7 +95,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Puts the name of a node before a message about it, unless it is the only one.
-    pub fn prefix_with_node_name(&self, node: NodeId, message: &str) -> String {
+    pub(crate) fn prefix_with_node_name(&self, node: NodeId, message: &str) -> String {
         match self.initial_files.len() {
             1 => message.to_owned(),
             _ => format!("{node}: {message}"),
@@ -99,7 +103,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Starts those of `nodes` that are down.
-    pub fn start(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
+    pub(crate) fn start(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
         for &node in nodes.iter().filter(|node| !self.is_up(**node)) {
             // A kill can come between an operation and its record, so the files are rebuilt from the records.
             let activity = self.activity.borrow();
@@ -118,7 +122,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Leaves a node to the operator who replaces it, and forgets its disk.
-    pub fn begin_replacement(&self, node: NodeId) {
+    pub(crate) fn begin_replacement(&self, node: NodeId) {
         self.up.borrow_mut().remove(&node);
         self.recording.borrow_mut().remove(&node);
         self.activity.borrow_mut().operations.remove(&node);
@@ -126,7 +130,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Takes over the new member on that node.
-    pub fn end_replacement(&self, node: NodeId) -> anyhow::Result<()> {
+    pub(crate) fn end_replacement(&self, node: NodeId) -> anyhow::Result<()> {
         let files = self.cluster.take_files_at_join();
         let files = files.with_context(|| format!("no new member has started on {node}"))?;
         self.activity.borrow_mut().joined = Some((node, files));
@@ -135,7 +139,7 @@ impl<'a> Nodes<'a> {
         Ok(())
     }
 
-    pub async fn wait_until_ready(&self, nodes: &[NodeId], patience: Duration) -> Result<(), Symptom> {
+    pub(crate) async fn wait_until_ready(&self, nodes: &[NodeId], patience: Duration) -> Result<(), Symptom> {
         let began = Instant::now();
         for &node in nodes {
             while let Some(reason) = self.cluster.unready(node).await {
@@ -153,7 +157,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Creates an instant at which the recording has all that a plain kill would leave.
-    pub async fn flush_all(&self) -> anyhow::Result<()> {
+    pub(crate) async fn flush_all(&self) -> anyhow::Result<()> {
         let nodes = self.running();
         self.cluster.pause(&nodes).await?;
         for &node in &nodes {
@@ -164,7 +168,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Makes the kernel send a node's stores to mapped memory to its disk. Returns true if the recording has grown.
-    pub async fn flush_mappings(&self, node: NodeId) -> anyhow::Result<bool> {
+    pub(crate) async fn flush_mappings(&self, node: NodeId) -> anyhow::Result<bool> {
         let control = self.cluster.control(node);
         let before = control.recorded_bytes();
         let began = Instant::now();
@@ -181,7 +185,7 @@ impl<'a> Nodes<'a> {
 
     /// Kills nodes whose machines keep running. They lose nothing: each disk outlives its program, and so receives its
     /// stores to mapped memory.
-    pub async fn kill(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
+    pub(crate) async fn kill(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
         self.up.borrow_mut().retain(|node| !nodes.contains(node));
         self.cluster.kill(nodes).await?;
 
@@ -208,13 +212,13 @@ impl<'a> Nodes<'a> {
     }
 
     /// Ends the run.
-    pub async fn finish(&self) -> anyhow::Result<DiskActivity> {
+    pub(crate) async fn finish(&self) -> anyhow::Result<DiskActivity> {
         self.kill(&self.all()).await?;
         Ok(self.activity.take())
     }
 
     /// Returns true if the clients should stop. Half of the limit is left for the operations that are under way.
-    pub fn is_recording_full(&self) -> bool {
+    pub(crate) fn is_recording_full(&self) -> bool {
         let current = self
             .running()
             .into_iter()
@@ -222,20 +226,20 @@ impl<'a> Nodes<'a> {
         self.activity.borrow().bytes + current.sum::<u64>() > RECORDING_BYTES_MAX / 2
     }
 
-    pub fn detect_node_exit(&self) -> Option<Symptom> {
+    pub(crate) fn detect_node_exit(&self) -> Option<Symptom> {
         let (exit, detail) = self.running().into_iter().find_map(|node| self.cluster.crash(node))?;
         let detail = self.prefix_with_node_name(exit.process().0, &detail);
         Some(Symptom::from_exit(exit.redacted(|text| self.cluster.hide_secrets(text)), &detail).into_outage())
     }
 
     /// Returns the first protocol error of a client in this run. Corrupt data can cause one.
-    pub fn protocol_error(&self) -> Option<Symptom> {
+    pub(crate) fn protocol_error(&self) -> Option<Symptom> {
         let mut errors = self.cluster.cluster().troubles().all().into_iter();
         let (error, _) = errors.find(|(error, count)| self.known_errors.get(error) != Some(count))?;
         Some(Symptom::new(BREAKS_PROTOCOL, &error).into_outage())
     }
 
-    pub fn detect_excessive_output(&self) -> Option<Symptom> {
+    pub(crate) fn detect_excessive_output(&self) -> Option<Symptom> {
         let mut sizes = self.running().into_iter().flat_map(|node| {
             [
                 (node, FLOODS_OUTPUT, self.cluster.printed_bytes(node), LOG_BYTES_MAX),

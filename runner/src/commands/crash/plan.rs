@@ -30,7 +30,7 @@ pub(super) struct CrashPlan {
 }
 
 impl CrashPlan {
-    pub fn from_spec(spec: &RunSpec) -> Self {
+    pub(crate) fn from_spec(spec: &RunSpec) -> Self {
         let is_cluster = spec.cluster.nodes > 1;
         let requested = spec.config.filesystem.as_deref();
         let is_ext4 = requested.map_or(is_cluster, |name| name == "ext4");
@@ -48,12 +48,12 @@ impl CrashPlan {
     }
 
     /// Returns the number of file operations, from the first response on, after which a recording is cut.
-    pub fn file_operations_max(&self) -> usize {
+    pub(crate) fn file_operations_max(&self) -> usize {
         20_000 * if self.is_cluster { self.scale.max(5) } else { self.scale }
     }
 
     /// Returns the reason if the store does not promise to survive any state of this test.
-    pub fn inapplicable_reason(&self, spec: &RunSpec) -> Option<String> {
+    pub(crate) fn inapplicable_reason(&self, spec: &RunSpec) -> Option<String> {
         let mut exclusions = spec.nemesis.exclusions.iter().filter(|_| self.is_cluster);
         let exclusion = exclusions.find(|exclusion| exclusion.applies_to(&KILL))?;
         Some(format!(
@@ -63,7 +63,7 @@ impl CrashPlan {
     }
 
     /// Describes the crashes, for the verdict.
-    pub fn describe(&self, spec: &RunSpec) -> String {
+    pub(crate) fn describe(&self, spec: &RunSpec) -> String {
         let level = if self.level == Level::Ext4 { "ext4" } else { "posix" };
         match (self.fails_power, spec.config.torn_sectors) {
             (false, _) => "of plain kills".to_owned(),
@@ -84,12 +84,12 @@ pub(super) struct NodeRoles {
 }
 
 impl NodeRoles {
-    pub fn quorum_size(&self) -> usize {
+    pub(crate) fn quorum_size(&self) -> usize {
         self.replicas.len() / 2 + 1
     }
 
     /// Returns an order for each bare quorum that includes `node`. There is at least one.
-    pub fn restart_orders(&self, node: NodeId) -> Vec<RestartOrder> {
+    pub(crate) fn restart_orders(&self, node: NodeId) -> Vec<RestartOrder> {
         let replicas = self.replicas.iter().copied().sorted_by_key(|other| *other != node);
         let quorums = replicas.combinations(self.quorum_size());
         let quorums = quorums.take_while(|quorum| quorum[0] == node || self.supporting.contains(&node));

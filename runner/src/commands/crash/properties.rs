@@ -362,7 +362,7 @@ pub(super) mod tests {
 
     const CLUSTER: &[&str] = &["--nodes=3"];
 
-    pub fn sufficient_results() -> SearchResults {
+    pub(crate) fn sufficient_results() -> SearchResults {
         let mut results = SearchResults {
             tried: [(CrashKind::Workload, 90), (CrashKind::FailedSync, 5)].into(),
             waiting: [CrashKind::FailedSync].into(),

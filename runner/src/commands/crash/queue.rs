@@ -58,7 +58,7 @@ impl TryCounts {
     }
 
     #[cfg(feature = "bundled")]
-    pub fn nonzero_counts(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn nonzero_counts(&self) -> BTreeMap<String, u64> {
         let counters = lock(&self.0);
         let counts = counters
             .iter()
@@ -67,7 +67,7 @@ impl TryCounts {
     }
 
     #[cfg(feature = "bundled")]
-    pub fn raise_to_at_least(&self, name: &str, count: u64) {
+    pub(crate) fn raise_to_at_least(&self, name: &str, count: u64) {
         // The count comes from a file, and must not overflow the cost of a class.
         const INHERITED_MAX: u64 = 1_000;
         self.counter(name.to_owned())
@@ -76,7 +76,7 @@ impl TryCounts {
     }
 
     /// Forgets the classes that have neither a try nor a waiting state.
-    pub fn remove_unused_counters(&self) {
+    pub(crate) fn remove_unused_counters(&self) {
         let mut counters = lock(&self.0);
         counters.retain(|_, tries| Arc::strong_count(tries) > 1 || tries.load(Ordering::Relaxed) > 0);
         if counters.len() > COUNTERS_MAX {
@@ -155,7 +155,7 @@ pub(super) struct StateQueue {
 
 impl StateQueue {
     /// Adds the states of a recording. `context` keeps their classes apart from those of other recordings.
-    pub fn add_recording(
+    pub(crate) fn add_recording(
         &mut self,
         recording: &Arc<Recording>,
         context: &str,
@@ -209,7 +209,7 @@ impl StateQueue {
     }
 
     /// Removes the next state.
-    pub fn pop_candidate(&mut self, rng: &mut ChaCha8Rng) -> Option<CandidateState> {
+    pub(crate) fn pop_candidate(&mut self, rng: &mut ChaCha8Rng) -> Option<CandidateState> {
         let has_untried_pair = self.has_tour && self.classes.values().any(|class| class.pair_tries.get() == 0);
         let classes = self.classes.iter_mut();
         let (key, class) = match (self.taken % 8, self.has_tour) {
@@ -256,19 +256,19 @@ impl StateQueue {
     }
 
     /// Returns true if a class with one of the simplest losses has never been tried.
-    pub fn has_untried_simple_loss(&self) -> bool {
+    pub(crate) fn has_untried_simple_loss(&self) -> bool {
         self.classes
             .values()
             .any(|class| class.complexity == 0 && class.tries.get() == 0)
     }
 
     /// Returns true if the power has never failed after one of its kinds of operation.
-    pub fn has_untried_kind(&self) -> bool {
+    pub(crate) fn has_untried_kind(&self) -> bool {
         self.classes.values().any(|class| class.kind_tries.get() == 0)
     }
 
     /// Returns the number of classes with a waiting state.
-    pub fn waiting_class_count(&self) -> usize {
+    pub(crate) fn waiting_class_count(&self) -> usize {
         self.classes.len()
     }
 }

@@ -89,7 +89,7 @@ pub(super) struct CrashState {
 
 impl Recording {
     /// Creates a recording, which ends `operations_max` file operations after the first response.
-    pub fn new(
+    pub(crate) fn new(
         start: RunStart,
         mut execution: ExecutionRecord,
         kinds: &FileKinds,
@@ -149,41 +149,41 @@ impl Recording {
         })
     }
 
-    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.disks.keys().copied()
     }
 
-    pub fn is_cluster(&self) -> bool {
+    pub(crate) fn is_cluster(&self) -> bool {
         self.disks.len() > 1
     }
 
     /// Returns the number of runs up to this one.
-    pub fn run_count(&self) -> u32 {
+    pub(crate) fn run_count(&self) -> u32 {
         1 + self.origin.as_ref().map_or(0, |origin| origin.recording.run_count())
     }
 
     /// Returns the indexes of a node's operations before a position, and of those after it.
-    pub fn split_operations_at(&self, node: NodeId, position: usize) -> (&[usize], &[usize]) {
+    pub(crate) fn split_operations_at(&self, node: NodeId, position: usize) -> (&[usize], &[usize]) {
         let indexes = &self.disks[&node].indexes;
         indexes.split_at(indexes.partition_point(|index| *index < position))
     }
 
-    pub fn operation(&self, index: usize) -> &FileOperation {
+    pub(crate) fn operation(&self, index: usize) -> &FileOperation {
         &self.operations[index].1
     }
 
     /// Returns a node's last operation before a position.
-    pub fn last_operation(&self, node: NodeId, position: usize) -> Option<&FileOperation> {
+    pub(crate) fn last_operation(&self, node: NodeId, position: usize) -> Option<&FileOperation> {
         Some(self.operation(*self.split_operations_at(node, position).0.last()?))
     }
 
-    pub fn operation_kind_before(&self, node: NodeId, position: usize) -> String {
+    pub(crate) fn operation_kind_before(&self, node: NodeId, position: usize) -> String {
         self.last_operation(node, position)
             .map_or("start".to_owned(), FileOperation::kind)
     }
 
     /// Returns a node's disk at a position.
-    pub fn disk_model_at(&self, node: NodeId, position: usize) -> DiskModel {
+    pub(crate) fn disk_model_at(&self, node: NodeId, position: usize) -> DiskModel {
         let track = &self.disks[&node];
         let (before, _) = self.split_operations_at(node, position);
         let checkpoint = before.len() / track.stride;
@@ -202,7 +202,7 @@ impl Recording {
 
     /// Calls `visit` for the start and after each operation, with the position, and that node and its disk. It leaves out
     /// the workload's setup.
-    pub fn for_each_position(&self, mut visit: impl FnMut(usize, NodeId, &DiskModel)) {
+    pub(crate) fn for_each_position(&self, mut visit: impl FnMut(usize, NodeId, &DiskModel)) {
         for (&node, track) in &self.disks {
             let mut model = track.checkpoints[0].clone();
             if self.is_after_setup(0) {
@@ -221,25 +221,25 @@ impl Recording {
         self.time_ns(position) >= self.setup_end_ns
     }
 
-    pub fn time_ns(&self, position: usize) -> u64 {
+    pub(crate) fn time_ns(&self, position: usize) -> u64 {
         self.operations
             .get(position)
             .map_or(self.end_ns, |(_, next)| next.time_ns() - 1)
     }
 
-    pub fn position_at(&self, time_ns: u64) -> usize {
+    pub(crate) fn position_at(&self, time_ns: u64) -> usize {
         self.operations
             .partition_point(|(_, operation)| operation.time_ns() <= time_ns)
     }
 
     /// Returns the step of the tour in which the operation before a position happened.
-    pub fn tour_step_at(&self, position: usize) -> Option<&StepRecord> {
+    pub(crate) fn tour_step_at(&self, position: usize) -> Option<&StepRecord> {
         let time_ns = self.operation(position.checked_sub(1)?).time_ns();
         self.tour.step_at(time_ns)
     }
 
     /// Returns an estimate of the memory that it takes, in bytes.
-    pub fn estimated_memory_bytes(&self) -> u64 {
+    pub(crate) fn estimated_memory_bytes(&self) -> u64 {
         let written = self.operations.iter().filter_map(|(_, operation)| operation.written());
         let bytes = written.map(|range| range.end - range.start).sum::<u64>() + 100 * self.operations.len() as u64;
         ((self.disks.len() as u64) << 20) + 4 * bytes
@@ -265,12 +265,12 @@ impl NodeDiskRecording {
 
 impl CrashState {
     /// Returns the disk of the node that the crash is aimed at, right before it.
-    pub fn target_disk_model(&self) -> DiskModel {
+    pub(crate) fn target_disk_model(&self) -> DiskModel {
         self.recording.disk_model_at(self.node, self.position)
     }
 
     /// Returns each node with its disk and its loss, starting with the one that the crash is aimed at.
-    pub fn disks(&self) -> Vec<(NodeId, DiskModel, Loss)> {
+    pub(crate) fn disks(&self) -> Vec<(NodeId, DiskModel, Loss)> {
         let nodes = self.recording.nodes().sorted_by_key(|node| *node != self.node);
         let disks = nodes.map(|node| {
             let model = self.recording.disk_model_at(node, self.position);
@@ -284,7 +284,7 @@ impl CrashState {
         disks.collect()
     }
 
-    pub fn files(&self) -> ClusterFiles {
+    pub(crate) fn files(&self) -> ClusterFiles {
         self.disks()
             .into_iter()
             .map(|(node, model, loss)| (node, model.state(&loss)))
@@ -292,7 +292,7 @@ impl CrashState {
     }
 
     /// Returns true if level `ext4` allows its files, and those of the crash before it.
-    pub fn is_possible_on_ext4(&self) -> bool {
+    pub(crate) fn is_possible_on_ext4(&self) -> bool {
         let is_allowed = |(_, model, loss): (NodeId, DiskModel, Loss)| {
             let on_ext4 = model.unsynced().restrict(Level::Ext4, &loss);
             on_ext4 == loss || model.state(&on_ext4).digest() == model.state(&loss).digest()
@@ -301,12 +301,12 @@ impl CrashState {
     }
 
     /// Returns the state at the same position with another loss.
-    pub fn with_loss(&self, loss: Loss) -> Self {
+    pub(crate) fn with_loss(&self, loss: Loss) -> Self {
         Self { loss, ..self.clone() }
     }
 
     /// Returns the earliest state of the workload that has led to this one. It loses nothing, and starts all nodes.
-    pub fn state_before_workload(&self) -> Self {
+    pub(crate) fn state_before_workload(&self) -> Self {
         if let Some(origin) = &self.recording.origin {
             return origin.state_before_workload();
         }
@@ -319,7 +319,7 @@ impl CrashState {
     }
 
     /// Returns the closest state that level `ext4` allows.
-    pub fn closest_ext4_state(&self) -> Self {
+    pub(crate) fn closest_ext4_state(&self) -> Self {
         Self {
             others: self.others.keys().map(|node| (*node, Level::Ext4)).collect(),
             ..self.with_loss(self.target_disk_model().unsynced().restrict(Level::Ext4, &self.loss))
@@ -327,7 +327,7 @@ impl CrashState {
     }
 
     /// Returns the state with the same loss at an earlier position, if there is one.
-    pub fn at_earlier_position(&self, position: usize, level: Level) -> Option<Self> {
+    pub(crate) fn at_earlier_position(&self, position: usize, level: Level) -> Option<Self> {
         let earlier = self.recording.disk_model_at(self.node, position);
         let loss = self
             .target_disk_model()
@@ -341,7 +341,7 @@ impl CrashState {
     }
 
     /// Returns the step of the tour in which its first crash happened.
-    pub fn tour_step(&self) -> Option<&TourStep> {
+    pub(crate) fn tour_step(&self) -> Option<&TourStep> {
         match &self.recording.origin {
             Some(origin) => origin.tour_step(),
             None => Some(&self.recording.tour_step_at(self.position)?.step),
@@ -352,7 +352,7 @@ impl CrashState {
     ///
     /// What a program reads after a plain kill may not be durable yet. Unless `trusts_reads`, those reads count as
     /// indeterminate, so that only the loss of an acknowledged write is a violation.
-    pub fn client_operations(&self, trusts_reads: bool) -> Vec<Arc<ClientOperation>> {
+    pub(crate) fn client_operations(&self, trusts_reads: bool) -> Vec<Arc<ClientOperation>> {
         let recording = &self.recording;
         // After a flush, a store can acknowledge writes to mapped memory without any file operation.
         let flush = recording
@@ -374,7 +374,7 @@ impl CrashState {
         steps
     }
 
-    pub fn to_recovery_input(&self, level: Level) -> RecoveryInput {
+    pub(crate) fn to_recovery_input(&self, level: Level) -> RecoveryInput {
         RecoveryInput {
             files: self.files(),
             order: self.order.clone(),

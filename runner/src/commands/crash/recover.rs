@@ -43,7 +43,7 @@ pub(super) struct RestartOrder {
 }
 
 impl RestartOrder {
-    pub fn all_at_once(&self) -> Self {
+    pub(crate) fn all_at_once(&self) -> Self {
         Self {
             first: [&self.first[..], &self.rest].concat(),
             rest: Vec::new(),
@@ -51,7 +51,7 @@ impl RestartOrder {
     }
 
     /// Returns a clause such as `n2 and n3 restarted first, and then n1`.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self.rest.is_empty() {
             true => "all nodes restarted together".to_owned(),
             false => format!(
@@ -78,7 +78,7 @@ pub(super) struct RecoveryInput {
 
 impl ClusterExecutor<'_> {
     /// Starts the nodes on a crash state, and checks what they do. Returns `None` if the test was stopped.
-    pub async fn recover(
+    pub(crate) async fn recover(
         &self,
         recovery: &RecoveryInput,
         patience: Duration,

@@ -69,7 +69,7 @@ pub(super) struct Occurrences {
 }
 
 impl Occurrences {
-    pub fn add(&mut self, description: &str) {
+    pub(crate) fn add(&mut self, description: &str) {
         self.count += 1;
         description.clone_into(&mut self.last);
     }
@@ -83,13 +83,13 @@ pub(super) struct AttemptCounts {
 }
 
 impl AttemptCounts {
-    pub fn add(&mut self, has_succeeded: bool) {
+    pub(crate) fn add(&mut self, has_succeeded: bool) {
         self.succeeded += u64::from(has_succeeded);
         self.failed += u64::from(!has_succeeded);
     }
 
     /// Returns true if further waits would only waste time.
-    pub fn never_succeeds(self) -> bool {
+    pub(crate) fn never_succeeds(self) -> bool {
         self.succeeded == 0 && self.failed >= 3
     }
 }
@@ -107,7 +107,7 @@ pub(super) struct FileOperationCoverage {
 
 impl SearchResults {
     /// Notes whether one history has exercised a check.
-    pub fn add_check_result(&mut self, property: &Assessed) {
+    pub(crate) fn add_check_result(&mut self, property: &Assessed) {
         let row = self
             .unexercised_checks
             .entry(property.id().to_owned())
@@ -116,7 +116,7 @@ impl SearchResults {
     }
 
     /// Counts the crash points of a recording of the workload.
-    pub fn add_recording(&mut self, recording: &Recording, plan: &CrashPlan, is_required: bool) {
+    pub(crate) fn add_recording(&mut self, recording: &Recording, plan: &CrashPlan, is_required: bool) {
         let fair = valid_crash_positions(recording, plan);
         recording.for_each_position(|position, node, model| {
             let coverage = self

@@ -64,7 +64,7 @@ pub(super) fn node_directory(finding: &Path, node: NodeId, nodes: usize) -> Path
 }
 
 impl SavedState {
-    pub fn new(recovery: RecoveryInput, executor: &ClusterExecutor<'_>, cause: &str, explanation: &str) -> Self {
+    pub(crate) fn new(recovery: RecoveryInput, executor: &ClusterExecutor<'_>, cause: &str, explanation: &str) -> Self {
         let is_repeatable = recovery.files.len() == 1 || executor.spec.cluster.network == NetworkMode::Private;
         Self {
             files: recovery.files,
@@ -80,7 +80,7 @@ impl SavedState {
         }
     }
 
-    pub fn save(&self, directory: &Path) -> io::Result<()> {
+    pub(crate) fn save(&self, directory: &Path) -> io::Result<()> {
         for (node, files) in &self.files {
             files.save(&node_directory(directory, *node, self.files.len()).join("data"))?;
         }

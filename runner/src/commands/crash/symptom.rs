@@ -19,7 +19,7 @@ pub(super) struct SymptomKind {
 }
 
 impl SymptomKind {
-    pub const fn new(name: &'static str, words: &'static str) -> Self {
+    pub(crate) const fn new(name: &'static str, words: &'static str) -> Self {
         Self { name, words }
     }
 }
@@ -81,7 +81,7 @@ pub(super) struct Symptom {
 }
 
 impl Symptom {
-    pub fn new(kind: SymptomKind, detail: &str) -> Self {
+    pub(crate) fn new(kind: SymptomKind, detail: &str) -> Self {
         Self {
             kind,
             detail: detail.to_owned(),
@@ -96,14 +96,14 @@ impl Symptom {
     }
 
     /// Creates a symptom whose message names its cause, so that different messages make different findings.
-    pub fn with_message(kind: SymptomKind, detail: &str, message: Option<&str>) -> Self {
+    pub(crate) fn with_message(kind: SymptomKind, detail: &str, message: Option<&str>) -> Self {
         Self {
             cause: message.map(|message| Box::new(Cause::of_error(Some(message)))),
             ..Self::new(kind, detail)
         }
     }
 
-    pub fn from_exit(exit: NodeExit, detail: &str) -> Self {
+    pub(crate) fn from_exit(exit: NodeExit, detail: &str) -> Self {
         Self {
             cause: Some(Box::new(Cause::of_exit(&exit))),
             exit: Some(Box::new(exit)),
@@ -111,7 +111,7 @@ impl Symptom {
         }
     }
 
-    pub fn timeout(kind: SymptomKind, patience: Duration, last_error: &str) -> Self {
+    pub(crate) fn timeout(kind: SymptomKind, patience: Duration, last_error: &str) -> Self {
         let detail = format!("waited {:.0} s; {last_error}", patience.as_secs_f64());
         Self {
             is_outage: true,
@@ -120,14 +120,14 @@ impl Symptom {
         }
     }
 
-    pub fn into_outage(self) -> Self {
+    pub(crate) fn into_outage(self) -> Self {
         Self {
             is_outage: true,
             ..self
         }
     }
 
-    pub fn from_finding(finding: Finding) -> Self {
+    pub(crate) fn from_finding(finding: Finding) -> Self {
         let mut symptom = Self::new(
             SymptomKind::new(finding.class.name(), finding.class.title()),
             &describe_finding(&finding),
@@ -136,7 +136,7 @@ impl Symptom {
         symptom
     }
 
-    pub fn finding_kind(&self) -> FindingKind {
+    pub(crate) fn finding_kind(&self) -> FindingKind {
         match (&self.finding, self.exited_node().zip(self.cause.as_deref().cloned())) {
             (Some(finding), _) => FindingKind::History(finding.property.clone()),
             (None, Some((node, cause))) => FindingKind::Exit(node, cause),
@@ -146,28 +146,28 @@ impl Symptom {
     }
 
     /// Returns what sets it apart from the other failures of a crash test.
-    pub fn full_cause(&self) -> Cause {
+    pub(crate) fn full_cause(&self) -> Cause {
         self.cause
             .as_deref()
             .into_iter()
             .fold(Cause::named(self.kind.name), Cause::and)
     }
 
-    pub fn exited_node(&self) -> Option<NodeId> {
+    pub(crate) fn exited_node(&self) -> Option<NodeId> {
         self.exit.as_ref().map(|exit| exit.process().0)
     }
 
-    pub fn is_same_symptom(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_symptom(&self, other: &Self) -> bool {
         self.kind == other.kind && self.cause == other.cause
     }
 
     /// Returns the reason why this symptom proves nothing, if the nodes could not run.
-    pub fn inconclusive_reason(&self) -> Option<String> {
+    pub(crate) fn inconclusive_reason(&self) -> Option<String> {
         Some(format!("{}, but {}", self.kind, self.starvation.as_ref()?))
     }
 
     /// Returns a clause that starts in lower case.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         format!("{} ({})", self.kind, self.detail)
     }
 }

@@ -45,7 +45,7 @@ pub(super) enum WorkloadShape {
 }
 
 impl ClusterExecutor<'_> {
-    pub async fn run_workload(
+    pub(crate) async fn run_workload(
         &self,
         files: &ClusterFiles,
         script: &WorkloadScript,

@@ -35,9 +35,7 @@ pub(super) fn check_files_outside_data_dir(
     }
 
     let data_first = all.iter().sorted_by_key(|path| may_be_a_log(path)).take(NAMED_MAX);
-    let names = data_first
-        .map(|path| path.strip_prefix(directory).unwrap_or(path).display())
-        .join(", ");
+    let names = data_first.map(|path| path.trim_prefix(directory).display()).join(", ");
     let remedy = "point the store at {data}, or set cwd = \"{data}\" in [node]";
 
     let is_data_elsewhere = has_kept_data && cluster.nodes_without_files() == cluster.hosts();

@@ -11,6 +11,6 @@ mod ssh;
 mod system;
 mod test_client;
 
-pub use host::{FaultStatus, HostDiagnosis, check_host};
-pub use network::{NetworkStep, check_network};
-pub use system::{Diagnosis, Status, check_system, load_system, validate_system};
+pub use host::{FaultStatus, check_host};
+pub use network::check_network;
+pub use system::{Status, check_system, load_system, validate_system};

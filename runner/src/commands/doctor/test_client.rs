@@ -31,7 +31,7 @@ pub(super) struct TestClient {
 }
 
 impl TestClient {
-    pub async fn perform(&mut self, op: &Op) -> OpResult {
+    pub(crate) async fn perform(&mut self, op: &Op) -> OpResult {
         let deadline = Instant::now() + self.timeouts.client;
         let mut failed = 0;
         while let Err(failure) = self.client.connect(self.within).await {
@@ -60,7 +60,7 @@ impl TestClient {
     }
 
     /// Repeats a write that had no effect. A follower may serve reads, so only this moves a routed client to the leader.
-    pub async fn retry_while_rejected(&mut self, write: &Op) -> OpResult {
+    pub(crate) async fn retry_while_rejected(&mut self, write: &Op) -> OpResult {
         let deadline = Instant::now() + recovery_timeout(&self.timeouts);
         loop {
             match self.perform(write).await {
@@ -73,7 +73,12 @@ impl TestClient {
     }
 
     /// Repeats a read while its result is not the expected one, for at most `within`. Returns the last result.
-    pub async fn read_until(&mut self, read: &Op, within: Duration, is_expected: impl Fn(&Value) -> bool) -> OpResult {
+    pub(crate) async fn read_until(
+        &mut self,
+        read: &Op,
+        within: Duration,
+        is_expected: impl Fn(&Value) -> bool,
+    ) -> OpResult {
         let deadline = Instant::now() + within;
         loop {
             match self.perform(read).await {
@@ -86,7 +91,7 @@ impl TestClient {
     }
 
     /// Repeats an operation until it succeeds, for as long as a store may need to recover.
-    pub async fn retry_until_ok(&mut self, op: &Op) -> anyhow::Result<Value> {
+    pub(crate) async fn retry_until_ok(&mut self, op: &Op) -> anyhow::Result<Value> {
         let deadline = Instant::now() + recovery_timeout(&self.timeouts);
         loop {
             match self.perform(op).await {

@@ -54,7 +54,7 @@ pub(super) struct FailureOccurrence<'a> {
 }
 
 impl<'a> FailureOccurrence<'a> {
-    pub fn from_id(id: &'a str) -> Self {
+    pub(crate) fn from_id(id: &'a str) -> Self {
         let (symptom, last) = id.rsplit_once('/').unwrap_or((id, ""));
         let (faults, workload) = last.split_once('.').unzip();
         let faults = faults.into_iter().flat_map(|list| list.split('-'));
@@ -66,20 +66,20 @@ impl<'a> FailureOccurrence<'a> {
         }
     }
 
-    pub fn needs_no_fault(&self) -> bool {
+    pub(crate) fn needs_no_fault(&self) -> bool {
         self.workload.is_some() && self.faults.is_empty()
     }
 
     /// Returns true if a kill came before it, or if its ID does not record the faults.
-    pub fn may_need_kill(&self) -> bool {
+    pub(crate) fn may_need_kill(&self) -> bool {
         self.workload.is_none() || self.faults.contains("kill")
     }
 
-    pub fn may_need_disk_fault(&self) -> bool {
+    pub(crate) fn may_need_disk_fault(&self) -> bool {
         self.faults.contains("disk")
     }
 
-    pub fn is_stale_read(&self) -> bool {
+    pub(crate) fn is_stale_read(&self) -> bool {
         self.anomaly() == AnomalyClass::StaleRead.name()
     }
 
@@ -121,12 +121,12 @@ pub(super) struct FailureCauses {
 
 impl FailureCauses {
     /// Returns true if an occurrence would say nothing new.
-    pub fn explains(&self, id: &str) -> bool {
+    pub(crate) fn explains(&self, id: &str) -> bool {
         self.iter().any(|known| known.explains(&FailureOccurrence::from_id(id)))
     }
 
     /// Adds the failures of a test. The first is the clearest.
-    pub fn add_test<'a>(&mut self, ids: impl Iterator<Item = &'a String>) {
+    pub(crate) fn add_test<'a>(&mut self, ids: impl Iterator<Item = &'a String>) {
         for (index, id) in ids.enumerate() {
             self.add(id);
             let occurrence = FailureOccurrence::from_id(id);
@@ -156,23 +156,23 @@ impl FailureCauses {
         self.causes.iter().map(|id| FailureOccurrence::from_id(id))
     }
 
-    pub fn cause_of<'a>(&'a self, id: &'a str) -> FailureOccurrence<'a> {
+    pub(crate) fn cause_of<'a>(&'a self, id: &'a str) -> FailureOccurrence<'a> {
         let occurrence = FailureOccurrence::from_id(id);
         self.iter()
             .find(|known| known.explains(&occurrence))
             .unwrap_or(occurrence)
     }
 
-    pub fn have_same_cause(&self, one: &str, other: &str) -> bool {
+    pub(crate) fn have_same_cause(&self, one: &str, other: &str) -> bool {
         self.cause_of(one) == self.cause_of(other)
     }
 
-    pub fn may_share_a_bug(&self, one: &str, other: &str) -> bool {
+    pub(crate) fn may_share_a_bug(&self, one: &str, other: &str) -> bool {
         self.cause_of(one).may_share_a_bug(&self.cause_of(other))
     }
 
     /// Returns the ID under which the result lists an occurrence. It names faults only to tell causes apart.
-    pub fn listed_id(&self, id: &str) -> String {
+    pub(crate) fn listed_id(&self, id: &str) -> String {
         let cause = self.cause_of(id);
         let Some(workload) = cause.workload else {
             return cause.id.to_owned();
@@ -186,7 +186,7 @@ impl FailureCauses {
     }
 
     /// Returns the best of the journal's examples for each cause, by its listed ID.
-    pub fn smallest_tests(&self, examples: Vec<SmallestTest>) -> BTreeMap<String, SmallestTest> {
+    pub(crate) fn smallest_tests(&self, examples: Vec<SmallestTest>) -> BTreeMap<String, SmallestTest> {
         let mut smallest = BTreeMap::new();
         for test in examples {
             let id = self.listed_id(&test.failure);
@@ -198,7 +198,7 @@ impl FailureCauses {
     }
 
     /// A run takes all its findings for symptoms of the first. This corrects that with what the other tests have shown.
-    pub fn separate_unrelated_failures(&self, failures: &mut [Failure]) {
+    pub(crate) fn separate_unrelated_failures(&self, failures: &mut [Failure]) {
         // Replicas that differ without any fault give wrong responses of every kind.
         let mut causes = failures.iter().map(|failure| (&failure.id, self.cause_of(&failure.id)));
         let root = causes.find(|(_, cause)| cause.symptom == DIVERGENCE && cause.needs_no_fault());

@@ -24,7 +24,7 @@ pub(super) struct Coverage {
 
 impl Coverage {
     /// Continues the search with this journal. Once all `possible` ingredients are covered, a new pass begins.
-    pub fn continuing(baseline: &[JournalEntry], possible: &Ingredients) -> Self {
+    pub(crate) fn continuing(baseline: &[JournalEntry], possible: &Ingredients) -> Self {
         let mut earlier = Self::default();
         for entry in baseline {
             match entry {
@@ -43,18 +43,18 @@ impl Coverage {
         }
     }
 
-    pub fn inherited(&self) -> &Ingredients {
+    pub(crate) fn inherited(&self) -> &Ingredients {
         &self.inherited
     }
 
-    pub fn start(&mut self, ingredients: &Ingredients) {
+    pub(crate) fn start(&mut self, ingredients: &Ingredients) {
         for pair in pairs_of(ingredients) {
             *self.pairs.entry(pair).or_default() += 1;
         }
     }
 
     /// Undoes [`Coverage::start`].
-    pub fn withdraw(&mut self, ingredients: &Ingredients) {
+    pub(crate) fn withdraw(&mut self, ingredients: &Ingredients) {
         for pair in pairs_of(ingredients) {
             self.pairs
                 .entry(pair)
@@ -62,7 +62,7 @@ impl Coverage {
         }
     }
 
-    pub fn finish(&mut self, test: &TestEntry) {
+    pub(crate) fn finish(&mut self, test: &TestEntry) {
         self.start(&test.exercised);
         for ingredient in test.features.difference(&test.exercised) {
             *self.misses.entry(ingredient.clone()).or_default() += if test.failures.is_empty() { FULL_MISS } else { 1 };
@@ -70,37 +70,37 @@ impl Coverage {
     }
 
     /// Counts ingredients that a test was drawn for, but cannot have.
-    pub fn miss<'a>(&mut self, ingredients: impl Iterator<Item = &'a Ingredient>) {
+    pub(crate) fn miss<'a>(&mut self, ingredients: impl Iterator<Item = &'a Ingredient>) {
         for ingredient in ingredients {
             *self.misses.entry(ingredient.clone()).or_default() += FULL_MISS;
         }
     }
 
-    pub fn has(&self, ingredient: &Ingredient) -> bool {
+    pub(crate) fn has(&self, ingredient: &Ingredient) -> bool {
         self.has_pair(ingredient, ingredient)
     }
 
-    pub fn has_pair(&self, one: &Ingredient, other: &Ingredient) -> bool {
+    pub(crate) fn has_pair(&self, one: &Ingredient, other: &Ingredient) -> bool {
         let pair = (one.min(other).clone(), one.max(other).clone());
         self.pairs.get(&pair).is_some_and(|count| *count > 0)
     }
 
     /// Returns true if the search still aims at this ingredient.
-    pub fn is_due(&self, ingredient: &Ingredient) -> bool {
+    pub(crate) fn is_due(&self, ingredient: &Ingredient) -> bool {
         !self.has(ingredient) && !self.is_given_up(ingredient)
     }
 
     /// Returns true if it is due, and no earlier search has covered it either.
-    pub fn is_new(&self, ingredient: &Ingredient) -> bool {
+    pub(crate) fn is_new(&self, ingredient: &Ingredient) -> bool {
         self.is_due(ingredient) && !self.inherited.contains(ingredient)
     }
 
-    pub fn is_given_up(&self, ingredient: &Ingredient) -> bool {
+    pub(crate) fn is_given_up(&self, ingredient: &Ingredient) -> bool {
         !self.has(ingredient) && self.misses.get(ingredient) >= Some(&MISSES_MAX)
     }
 
     /// Returns a key that is higher the more an ingredient adds to a test with the `others`.
-    pub fn gain(&self, ingredient: &Ingredient, others: &Ingredients) -> (bool, bool, usize) {
+    pub(crate) fn gain(&self, ingredient: &Ingredient, others: &Ingredients) -> (bool, bool, usize) {
         let is_open = |other: &&Ingredient| {
             !self.is_given_up(ingredient) && !self.is_given_up(other) && !self.has_pair(ingredient, other)
         };
@@ -124,7 +124,7 @@ fn pairs_of(ingredients: &Ingredients) -> impl Iterator<Item = (Ingredient, Ingr
 pub(super) mod tests {
     use super::*;
 
-    pub fn faults(names: &str) -> Ingredients {
+    pub(crate) fn faults(names: &str) -> Ingredients {
         let names = names.split_whitespace();
         names.map(|name| Ingredient::Fault(name.to_owned())).collect()
     }

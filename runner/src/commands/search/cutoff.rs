@@ -30,7 +30,7 @@ pub(super) struct TimeLimits {
 }
 
 impl TimeLimits {
-    pub fn new(time_left: Duration, limits_starts: bool) -> Self {
+    pub(crate) fn new(time_left: Duration, limits_starts: bool) -> Self {
         Self {
             deadline: Instant::now().checked_add(time_left.saturating_add(GRACE)),
             limits_starts,
@@ -41,7 +41,7 @@ impl TimeLimits {
     }
 
     /// Notes that the search has failed. A late test can then no longer change its verdict.
-    pub fn note_failure(&self) {
+    pub(crate) fn note_failure(&self) {
         self.has_failed.store(true, Ordering::SeqCst);
     }
 }
@@ -59,7 +59,7 @@ pub(super) struct TestWatchdog {
 }
 
 impl TestWatchdog {
-    pub fn new(limits: &Arc<TimeLimits>, abort: &Arc<AtomicBool>) -> Arc<Self> {
+    pub(crate) fn new(limits: &Arc<TimeLimits>, abort: &Arc<AtomicBool>) -> Arc<Self> {
         Arc::new(Self {
             limits: Arc::clone(limits),
             abort: Arc::clone(abort),
@@ -71,7 +71,7 @@ impl TestWatchdog {
     }
 
     /// Returns a future that completes when the test must end.
-    pub fn interruption(self: &Arc<Self>) -> BoxFuture<'static, ()> {
+    pub(crate) fn interruption(self: &Arc<Self>) -> BoxFuture<'static, ()> {
         let cutoff = Arc::clone(self);
         Box::pin(async move {
             while !cutoff.abort.load(Ordering::SeqCst) {
@@ -85,7 +85,7 @@ impl TestWatchdog {
     }
 
     /// Returns the reason if it has interrupted the test. That excludes the end of the whole search.
-    pub fn interruption_reason(&self) -> Option<&'static str> {
+    pub(crate) fn interruption_reason(&self) -> Option<&'static str> {
         self.reason.get().copied()
     }
 

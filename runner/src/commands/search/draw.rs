@@ -66,7 +66,13 @@ struct Draw<'a> {
 
 impl SearchSpace {
     /// Returns the settings of a test, and the ingredients that they were chosen for.
-    pub fn draw(&self, case: usize, seed: u64, aim: Aim<'_>, rng: &mut ChaCha8Rng) -> (TestSettings, Ingredients) {
+    pub(crate) fn draw(
+        &self,
+        case: usize,
+        seed: u64,
+        aim: Aim<'_>,
+        rng: &mut ChaCha8Rng,
+    ) -> (TestSettings, Ingredients) {
         let strategy = &self.strategies[case];
         let mut draw = Draw {
             space: self,
@@ -102,7 +108,7 @@ impl SearchSpace {
         (TestSettings { config, options }, chosen)
     }
 
-    pub fn plain_config(&self, case: usize, seed: u64) -> RunConfig {
+    pub(crate) fn plain_config(&self, case: usize, seed: u64) -> RunConfig {
         let strategy = &self.strategies[case];
         let is_crash_test = matches!(strategy.faults, FaultChoice::CrashTest);
         let given = if is_crash_test { &self.crash_test } else { &self.base };

@@ -66,7 +66,7 @@ pub(crate) struct TestEntry {
 }
 
 impl TestEntry {
-    pub fn occurrence_ids(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn occurrence_ids(&self) -> impl Iterator<Item = &String> {
         self.failures.iter().chain(&self.symptoms)
     }
 }
@@ -94,7 +94,7 @@ pub(crate) struct SmallestTest {
 
 impl SmallestTest {
     /// Returns a key that is lower for a test that is easier to understand: one with fewer faults, and then fewer settings.
-    pub fn size(&self) -> (usize, usize) {
+    pub(crate) fn size(&self) -> (usize, usize) {
         let mut faults = 0;
         for feature in &self.features {
             match feature {
@@ -110,7 +110,7 @@ impl SmallestTest {
     }
 
     /// Returns true if this later entry is a better example than `other`, or newer data about the same test.
-    pub fn replaces(&self, other: &Self) -> bool {
+    pub(crate) fn replaces(&self, other: &Self) -> bool {
         let rank = |test: &Self| (std::cmp::Reverse(test.size()), test.simplifications, test.tries);
         rank(self) >= rank(other)
     }
@@ -134,14 +134,14 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    pub fn open(dir: &Path) -> Result<Self, FolderError> {
+    pub(crate) fn open(dir: &Path) -> Result<Self, FolderError> {
         let path = dir.join(FILE);
         let mut file = file::append(dir, FILE).map_err(io_error(&path))?;
         truncate_torn_line(&mut file).map_err(io_error(&path))?;
         Ok(Self { file, path })
     }
 
-    pub fn append(&mut self, entry: JournalEntry) -> Result<(), FolderError> {
+    pub(crate) fn append(&mut self, entry: JournalEntry) -> Result<(), FolderError> {
         let line = format!("{}\n", JournalLine { entry }.to_json_line());
         self.file.write_all(line.as_bytes()).map_err(io_error(&self.path))
     }

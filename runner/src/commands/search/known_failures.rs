@@ -44,7 +44,7 @@ pub(super) struct KnownFailures {
 }
 
 impl KnownFailures {
-    pub fn add(&mut self, test: &TestEntry) {
+    pub(crate) fn add(&mut self, test: &TestEntry) {
         let workload = || workload_of(&test.features).to_owned();
         let occurrences = || test.occurrence_ids().map(|id| FailureOccurrence::from_id(id));
 
@@ -97,7 +97,7 @@ impl KnownFailures {
 
     /// Returns the groups of ingredients that the next test should go without: for each recurring failure, the one whose
     /// tests have shown it most often. If the failure recurs even so, that clears the suspect, and the next has its turn.
-    pub fn draw_avoided(&self, rng: &mut impl Rng) -> Ingredients {
+    pub(crate) fn draw_avoided(&self, rng: &mut impl Rng) -> Ingredients {
         let recurring = self
             .recurring
             .iter()
@@ -117,7 +117,7 @@ impl KnownFailures {
     }
 
     /// Lets a test go on past a known anomaly, without analyzing it again.
-    pub fn continue_past_known_anomalies(&self, mut settings: TestSettings) -> TestSettings {
+    pub(crate) fn continue_past_known_anomalies(&self, mut settings: TestSettings) -> TestSettings {
         let config = &mut settings.config;
         let workload = config.workload.as_deref().unwrap_or_default();
         config.skips_narrowing = self.diverging.contains(workload);
@@ -132,7 +132,12 @@ impl KnownFailures {
     }
 
     /// Checks some tests only for eventual consistency, once stale reads recur.
-    pub fn maybe_weaken_consistency(&self, settings: &mut TestSettings, space: &SearchSpace, rng: &mut impl Rng) {
+    pub(crate) fn maybe_weaken_consistency(
+        &self,
+        settings: &mut TestSettings,
+        space: &SearchSpace,
+        rng: &mut impl Rng,
+    ) {
         let config = &mut settings.config;
         let Some(workload) = config.workload.as_ref().filter(|name| space.weakenable.contains(name)) else {
             return;

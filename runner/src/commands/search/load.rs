@@ -38,7 +38,7 @@ pub(super) struct HeavyLoad {
 
 impl HeavyLoad {
     /// Scales up the load of `usual`, the run that the user's settings describe.
-    pub fn new(usual: &RunSpec) -> Self {
+    pub(crate) fn new(usual: &RunSpec) -> Self {
         let clients = if usual.has_cheap_clients() {
             CHEAP_CLIENTS
         } else {
@@ -53,7 +53,7 @@ impl HeavyLoad {
         }
     }
 
-    pub fn apply_to(self, config: &mut RunConfig) {
+    pub(crate) fn apply_to(self, config: &mut RunConfig) {
         config.concurrency = Some(PerNode::all(self.clients));
         config.rate = Some(self.rate);
         config.keys.get_or_insert(self.keys);
@@ -63,18 +63,18 @@ impl HeavyLoad {
     ///
     /// A client that times out sends its next request, while the store still queues the last one. That backlog could
     /// outlast any bound. If the timeout is as long as the test, each client leaves at most one request behind.
-    pub fn extend_timeouts(self, config: &mut RunConfig) {
+    pub(crate) fn extend_timeouts(self, config: &mut RunConfig) {
         config.op_timeout = config.time_limit.max(Some(self.usual_op_timeout));
         config.liveness_bound = Some(self.usual_liveness_bound.max(LIVENESS_BOUND_MIN));
     }
 
     /// Returns the flags that give every test of a search as many clients and requests.
-    pub fn flags(self) -> String {
+    pub(crate) fn flags(self) -> String {
         format!("--concurrency {} --rate {}", self.clients, self.rate)
     }
 
     /// Returns false once the simplification of a failure has returned to the usual load.
-    pub fn is_applied_to(self, config: &RunConfig) -> bool {
+    pub(crate) fn is_applied_to(self, config: &RunConfig) -> bool {
         config.concurrency == Some(PerNode::all(self.clients))
     }
 }

@@ -50,7 +50,7 @@ pub(super) struct SavedFinding {
 
 impl TestObservations {
     /// Reads the report and the directory of a test.
-    pub fn read(drawn: &DrawnTest, test: &RenderedTest, dir: &Path) -> Self {
+    pub(crate) fn read(drawn: &DrawnTest, test: &RenderedTest, dir: &Path) -> Self {
         let report = &test.report;
 
         // A run has no such file if it had no triggers, or if it ended before its faults began.
@@ -96,7 +96,7 @@ impl TestObservations {
     }
 
     /// Returns the claims that a failure of this test may depend on.
-    pub fn assumptions_before(&self, drawn: &DrawnTest, failure: &FailureOccurrence<'_>) -> Vec<Ingredient> {
+    pub(crate) fn assumptions_before(&self, drawn: &DrawnTest, failure: &FailureOccurrence<'_>) -> Vec<Ingredient> {
         let all = drawn.features.union(&self.exercised).filter(|one| match one {
             Ingredient::Assumes(ToleranceAssumption::PowerFailures) => {
                 failure.may_need_kill() || failure.may_need_disk_fault()

@@ -56,7 +56,7 @@ pub(super) struct TestScheduler {
 
 impl TestScheduler {
     /// Creates the order for a search that continues after the `earlier` tests.
-    pub fn new(search: &Search, earlier: &[TestEntry]) -> Self {
+    pub(crate) fn new(search: &Search, earlier: &[TestEntry]) -> Self {
         let cases = search.plan.cases.len();
         let mut order = Self {
             seeds: vec![Vec::new(); cases],
@@ -114,11 +114,11 @@ impl TestScheduler {
         self.seeds.fill(Vec::new());
     }
 
-    pub fn coverage(&self) -> &Coverage {
+    pub(crate) fn coverage(&self) -> &Coverage {
         &self.coverage
     }
 
-    pub fn record_result(&mut self, test: &TestEntry) {
+    pub(crate) fn record_result(&mut self, test: &TestEntry) {
         self.known.add(test);
         if let Some(planned) = self.running.remove(&(test.case, test.seed)) {
             self.coverage.withdraw(&planned);
@@ -130,12 +130,17 @@ impl TestScheduler {
     }
 
     /// Draws no more tests of a strategy.
-    pub fn disable_strategy(&mut self, case: usize) {
+    pub(crate) fn disable_strategy(&mut self, case: usize) {
         self.seeds[case].clear();
     }
 
     /// Returns the next test that fits into `room`.
-    pub fn next_test(&mut self, search: &Search, room: Duration, adjust: Adjust<'_>) -> anyhow::Result<DrawnTest> {
+    pub(crate) fn next_test(
+        &mut self,
+        search: &Search,
+        room: Duration,
+        adjust: Adjust<'_>,
+    ) -> anyhow::Result<DrawnTest> {
         let drawn = match self.next_assigned(search, room, adjust) {
             Some(drawn) => drawn,
             None => self.draw(search, room, adjust)?,

@@ -43,7 +43,7 @@ enum FollowUpKind {
 }
 
 impl FailureReduction {
-    pub fn new(smallest: SmallestTest, test: DrawnTest, scenario: Vec<String>) -> Self {
+    pub(crate) fn new(smallest: SmallestTest, test: DrawnTest, scenario: Vec<String>) -> Self {
         Self {
             smallest,
             best: test,
@@ -54,12 +54,12 @@ impl FailureReduction {
         }
     }
 
-    pub fn time_limit(&self) -> Duration {
+    pub(crate) fn time_limit(&self) -> Duration {
         self.best.test.time_limit()
     }
 
     /// Returns the next test, or `None` if one is in progress or nothing is left to do. In a `hurry`, it only repeats.
-    pub fn next_test(&mut self, space: &SearchSpace, hurry: bool) -> Option<DrawnTest> {
+    pub(crate) fn next_test(&mut self, space: &SearchSpace, hurry: bool) -> Option<DrawnTest> {
         // A crash test confirms and reduces its own findings.
         if self.running.is_some() || self.best.settings.config.crash_test {
             return None;
@@ -97,7 +97,12 @@ impl FailureReduction {
 
     /// Takes the result of the test in progress: its description if it showed the failure, and its last scenario. Returns true
     /// if that run is now the smallest.
-    pub fn record_result(&mut self, test: DrawnTest, shown: Option<SmallestTest>, scenario: Vec<String>) -> bool {
+    pub(crate) fn record_result(
+        &mut self,
+        test: DrawnTest,
+        shown: Option<SmallestTest>,
+        scenario: Vec<String>,
+    ) -> bool {
         self.tests += 1;
         match (self.running.take(), shown) {
             (None | Some(FollowUpKind::Outdated), shown) => {
@@ -117,13 +122,13 @@ impl FailureReduction {
     }
 
     /// Forgets the test in progress, which has ended without a verdict.
-    pub fn cancel_current_test(&mut self) {
+    pub(crate) fn cancel_current_test(&mut self) {
         self.tests += 1;
         self.running = None;
     }
 
     /// Takes another test in which the failure has occurred. Returns true if it is now the smallest.
-    pub fn adopt_if_smaller(&mut self, shown: SmallestTest, test: &DrawnTest, scenario: &[String]) -> bool {
+    pub(crate) fn adopt_if_smaller(&mut self, shown: SmallestTest, test: &DrawnTest, scenario: &[String]) -> bool {
         let is_smaller = shown.size() < self.smallest.size();
         if is_smaller {
             self.replace_smallest(shown, test.clone(), scenario.to_vec());

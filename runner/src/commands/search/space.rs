@@ -77,7 +77,7 @@ pub(super) enum FaultChoice {
 
 impl FaultChoice {
     /// Returns the ingredients that all of its tests have.
-    pub fn ingredients(&self) -> Ingredients {
+    pub(crate) fn ingredients(&self) -> Ingredients {
         match self {
             Self::Walk => {
                 let moves = walk::plan::opening_names().map(|name| Ingredient::Move(name.to_owned()));
@@ -98,7 +98,7 @@ impl FaultChoice {
 
     /// Returns the chance that a test has the system's usual workload, once all are covered. Aimed faults are too rare to
     /// be spread evenly over the workloads.
-    pub fn usual_workload_chance(&self) -> f64 {
+    pub(crate) fn usual_workload_chance(&self) -> f64 {
         match self {
             Self::Tour { has_stalls: true } => 0.9,
             Self::CrashPoints => 0.4,
@@ -108,7 +108,7 @@ impl FaultChoice {
     }
 
     /// Returns the values of `--trigger` that all of its tests have.
-    pub fn triggers(&self) -> &'static [&'static str] {
+    pub(crate) fn triggers(&self) -> &'static [&'static str] {
         match self {
             Self::CrashPoints => &["crash-points"],
             Self::Tour { has_stalls: false } => &[TOUR],
@@ -118,7 +118,7 @@ impl FaultChoice {
     }
 
     /// Returns the typical length of its tests, relative to the shortest ones.
-    pub fn relative_test_length(&self) -> u32 {
+    pub(crate) fn relative_test_length(&self) -> u32 {
         match self {
             Self::CrashTest | Self::PartialPartitions => 5,
             Self::CrashPoints | Self::Tour { .. } | Self::SlowLinks => 2,
@@ -175,7 +175,7 @@ pub(super) struct SearchSpace {
 }
 
 impl SearchSpace {
-    pub fn probe(given: &RunConfig) -> anyhow::Result<Self> {
+    pub(crate) fn probe(given: &RunConfig) -> anyhow::Result<Self> {
         let mut space = Self::probe_choices(given)?;
         space.ingredients = space.list_ingredients();
         Ok(space)
@@ -597,7 +597,7 @@ impl SearchSpace {
     }
 
     /// Switches to the strategies of an earlier plan, if it has all of them.
-    pub fn adopt_plan_strategies(&mut self, plan: &CampaignPlan) {
+    pub(crate) fn adopt_plan_strategies(&mut self, plan: &CampaignPlan) {
         let find = |name: &str| self.strategies.iter().find(|strategy| strategy.name == name);
 
         // Earlier releases had scenarios where no tour is possible, a strategy that repeated one trigger, and one for
@@ -625,14 +625,14 @@ impl SearchSpace {
         }
     }
 
-    pub fn has_mixed_tests(&self) -> bool {
+    pub(crate) fn has_mixed_tests(&self) -> bool {
         self.strategies
             .iter()
             .any(|one| matches!(one.faults, FaultChoice::Mixed))
     }
 
     /// Returns the shortest time limit that allows a test of some strategy.
-    pub fn time_limit_min(&self) -> Duration {
+    pub(crate) fn time_limit_min(&self) -> Duration {
         let limits = self.strategies.iter().map(|strategy| strategy.time_limit_min);
         limits.min().unwrap_or_default()
     }

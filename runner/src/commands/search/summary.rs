@@ -76,7 +76,7 @@ pub(crate) struct SearchSummary {
 }
 
 impl SearchSummary {
-    pub fn new(entries: Vec<JournalEntry>) -> Self {
+    pub(crate) fn new(entries: Vec<JournalEntry>) -> Self {
         let mut summary = Self {
             grid: Notes::of_search(),
             ..Self::default()

@@ -33,7 +33,7 @@ pub(super) struct DrawnTest {
 
 impl SearchSpace {
     /// Resolves the settings. Returns an error if they do not fit together, or assume more than the system claims.
-    pub fn resolve(&self, case: usize, mut settings: TestSettings) -> anyhow::Result<DrawnTest> {
+    pub(crate) fn resolve(&self, case: usize, mut settings: TestSettings) -> anyhow::Result<DrawnTest> {
         let mut config = settings.config.clone();
         if !settings.options.is_empty() {
             config.system = Some(with_options(config.system(), &settings.options));

@@ -20,8 +20,7 @@ use tribunal_nemesis::walk::is_walk;
 
 use super::tries::{AFTERMATH, FaultSource, Reproduction, Tries, failure_time, split_steps_and_triggers};
 use super::walk::FailedWalk;
-#[doc(hidden)]
-pub use super::walk::WalkSummary;
+pub(crate) use super::walk::WalkSummary;
 use crate::backend::Test;
 use crate::backend::simulation::record;
 use crate::commands::TestRunner;

@@ -60,7 +60,7 @@ pub(super) struct Tries<'a> {
 }
 
 impl<'a> Tries<'a> {
-    pub fn new(test: Test, runner: &'a mut dyn TestRunner, property: &str, budget: Duration) -> Self {
+    pub(crate) fn new(test: Test, runner: &'a mut dyn TestRunner, property: &str, budget: Duration) -> Self {
         let end = Instant::now() + budget;
         let properties = equivalent_properties(property, test.spec.system.has_status);
         Self {
@@ -78,18 +78,18 @@ impl<'a> Tries<'a> {
     }
 
     /// Returns the time that is left for the faults of another try.
-    pub fn time_left(&self) -> Duration {
+    pub(crate) fn time_left(&self) -> Duration {
         self.end
             .saturating_duration_since(Instant::now())
             .saturating_sub(self.overhead)
     }
 
-    pub fn is_stage_over(&self) -> bool {
+    pub(crate) fn is_stage_over(&self) -> bool {
         self.is_interrupted || self.runs > 0 && Instant::now() >= self.stage_end
     }
 
     /// Returns true if a try with these faults ends within the budget. The first always runs, so that any budget gives a result.
-    pub fn admits(&mut self, causes: &[FaultSource]) -> bool {
+    pub(crate) fn admits(&mut self, causes: &[FaultSource]) -> bool {
         let fits = self.runs == 0 || self.length(causes) <= self.time_left();
         self.has_skipped |= !fits;
         fits && !self.is_interrupted
@@ -105,7 +105,7 @@ impl<'a> Tries<'a> {
     }
 
     /// Runs the test once with these faults. A walk among them repeats `moves`, unless there are none.
-    pub fn run(&mut self, causes: &[FaultSource], moves: &[Move]) -> anyhow::Result<Option<Reproduction>> {
+    pub(crate) fn run(&mut self, causes: &[FaultSource], moves: &[Move]) -> anyhow::Result<Option<Reproduction>> {
         let began = Instant::now();
         let time_limit = self.length(causes).min(self.time_left().max(AFTERMATH * 2));
         let (steps, triggers) = split_steps_and_triggers(causes);

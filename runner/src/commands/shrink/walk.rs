@@ -81,7 +81,7 @@ pub(super) struct FailedWalk {
 
 impl FailedWalk {
     /// Returns `None` unless a walk had begun before the violation. `moves` are those that it was told to repeat.
-    pub fn new(dir: &Path, report: &Report, steps: &[Step], moves: &[Move]) -> Option<Self> {
+    pub(crate) fn new(dir: &Path, report: &Report, steps: &[Step], moves: &[Move]) -> Option<Self> {
         let (walk, took) = last_walk(report, steps)?;
         let span_ms = walk.at_ms..walk.at_ms + walk.duration_ms;
         let beside = steps
@@ -101,7 +101,7 @@ impl FailedWalk {
     }
 
     /// Tries the candidates until the budget ends. Gives up at the end of the stage if none has failed by then.
-    pub fn shrink(self, tries: &mut Tries<'_>) -> anyhow::Result<Option<ShrunkWalk>> {
+    pub(crate) fn shrink(self, tries: &mut Tries<'_>) -> anyhow::Result<Option<ShrunkWalk>> {
         // The original run is one observation of the whole walk.
         let mut candidates = vec![Candidate {
             moves: self.moves.clone(),

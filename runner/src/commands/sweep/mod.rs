@@ -13,7 +13,6 @@ mod slow_links;
 mod totals;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -30,8 +29,6 @@ pub use self::process::SeedResult;
 use self::process::Worker;
 #[doc(hidden)]
 pub use self::scenario::Scenario;
-#[doc(hidden)]
-pub use self::slow_links::SLOW_LINKS_HEADLINE;
 use self::totals::SweepTotals;
 pub use self::totals::ineffective_faults;
 use crate::backend::simulation::run as simulated;
@@ -73,7 +70,7 @@ pub struct Sweep {
 }
 
 /// Receives the totals of a sweep several times a second, and with each seed that did not pass.
-pub type OnProgress<'a> = &'a (dyn Fn(&SweepSummary, Option<&FailingSeed>) + Sync);
+pub(crate) type OnProgress<'a> = &'a (dyn Fn(&SweepSummary, Option<&FailingSeed>) + Sync);
 
 impl Sweep {
     /// Creates a sweep over these seeds, with default settings.
@@ -196,13 +193,13 @@ struct SeedSource<'a> {
 impl TestSource for SeedSource<'_> {
     type Test = u64;
     type Output = anyhow::Result<(SeedResult, Option<FailingSeed>)>;
-    type Error = Infallible;
+    type Error = !;
 
-    fn next(&mut self, _: Duration) -> Result<Option<u64>, Infallible> {
+    fn next(&mut self, _: Duration) -> Result<Option<u64>, !> {
         Ok(self.seeds.next())
     }
 
-    fn finish(&mut self, ended: FinishedTest<u64, Self::Output>) -> Result<Option<RunOutcome>, Infallible> {
+    fn finish(&mut self, ended: FinishedTest<u64, Self::Output>) -> Result<Option<RunOutcome>, !> {
         let (result, failing) = match ended.output {
             // A seed that was cut short proves nothing.
             Ok((result, _)) if result.summary.outcome == RunOutcome::Interrupted => {

@@ -62,7 +62,7 @@ pub(super) struct Worker<'a> {
 
 impl<'a> Worker<'a> {
     /// Starts a process, which writes the run directories of its seeds into `write`, if given.
-    pub fn start(sweep: &'a Workers<'a>, write: Option<&Path>) -> Result<Self, WorkerError> {
+    pub(crate) fn start(sweep: &'a Workers<'a>, write: Option<&Path>) -> Result<Self, WorkerError> {
         // Between fork and exec, a second child would inherit the first one's ends of its pipes.
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
         let mut command = Command::new(helper::path());
@@ -95,7 +95,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Runs a seed in the process, and returns its result.
-    pub fn run(&mut self, seed: u64) -> Result<SeedResult, WorkerError> {
+    pub(crate) fn run(&mut self, seed: u64) -> Result<SeedResult, WorkerError> {
         let mut line = String::new();
         let sent = writeln!(self.to, "{seed}");
         if let Ok(1..) = sent.and_then(|()| self.from.read_line(&mut line)) {

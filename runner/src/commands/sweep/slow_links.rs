@@ -12,8 +12,7 @@ use crate::support::nanos;
 use crate::verdict::outcome::of_counts;
 
 /// The beginning of the headline of such a seed.
-#[doc(hidden)]
-pub const SLOW_LINKS_HEADLINE: &str = "slow links: ";
+pub(crate) const SLOW_LINKS_HEADLINE: &str = "slow links: ";
 
 /// Runs a seed in which large values cross slow links, and checks that every node keeps serving.
 ///

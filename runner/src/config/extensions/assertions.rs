@@ -73,7 +73,7 @@ pub(super) struct Assertions {
 }
 
 impl Assertions {
-    pub fn add(&mut self, other: Self) {
+    pub(crate) fn add(&mut self, other: Self) {
         self.error = self.error.take().or(other.error);
         for (key, tally) in other.tallies {
             let room = ASSERTIONS_MAX * (1 + usize::from(tally.violation.is_some()));

@@ -54,7 +54,7 @@ struct CheckOutput {
 }
 
 impl CommandCheck {
-    pub fn new(name: String, about: Option<String>, command: Vec<OsString>, directory: &Path) -> Self {
+    pub(crate) fn new(name: String, about: Option<String>, command: Vec<OsString>, directory: &Path) -> Self {
         Self {
             name,
             about,

@@ -37,7 +37,7 @@ pub(super) struct CommandWorkload {
 }
 
 impl CommandWorkload {
-    pub fn new(base: WorkloadBase, command: Vec<OsString>, directory: &Path) -> Self {
+    pub(crate) fn new(base: WorkloadBase, command: Vec<OsString>, directory: &Path) -> Self {
         let share = ClientOperations {
             base: Arc::new(base),
             lines: Arc::default(),

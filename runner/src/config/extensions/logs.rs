@@ -36,7 +36,7 @@ pub(super) struct LogMatches {
 }
 
 impl LogMatches {
-    pub fn add(&mut self, other: Self) {
+    pub(crate) fn add(&mut self, other: Self) {
         self.lines += other.lines;
         self.error = self.error.take().or(other.error);
         for (rule, (count, first)) in other.by_rule {
@@ -46,7 +46,7 @@ impl LogMatches {
 }
 
 impl LogRules {
-    pub fn new(never: &[Spanned<String>], at_least_once: &[Spanned<String>]) -> Result<Self, SpannedError> {
+    pub(crate) fn new(never: &[Spanned<String>], at_least_once: &[Spanned<String>]) -> Result<Self, SpannedError> {
         let never = never.iter().map(|pattern| (pattern, true));
         let rules = never.chain(at_least_once.iter().map(|pattern| (pattern, false)));
         let rules = rules.map(|(written, is_forbidden)| match Regex::new(written.get_ref()) {
@@ -56,12 +56,12 @@ impl LogRules {
         rules.collect::<Result<_, _>>().map(Self)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Reads the logs in the directories of the nodes.
-    pub fn read(&self, nodes: &[PathBuf]) -> LogMatches {
+    pub(crate) fn read(&self, nodes: &[PathBuf]) -> LogMatches {
         let mut matches = LogMatches::default();
         for node in nodes.iter().filter(|_| !self.is_empty()) {
             let name = node.file_name().unwrap_or_default().display();
@@ -93,7 +93,7 @@ impl LogRules {
     }
 
     /// Returns a result for each rule.
-    pub fn assess(&self, matches: &LogMatches) -> Vec<CheckResult> {
+    pub(crate) fn assess(&self, matches: &LogMatches) -> Vec<CheckResult> {
         let results = self.0.iter().enumerate().map(|(index, rule)| {
             let (count, first) = matches.by_rule.get(&index).cloned().unwrap_or_default();
             let absent = format!("no match in {}", plural(matches.lines, "line"));

@@ -132,7 +132,7 @@ struct AssertionsTable {
 
 impl Extensions {
     /// Reads the extensions of a system file. Its triggers can start its own faults and those in `registry`.
-    pub fn load(file: &SystemFile, registry: &Registry) -> Result<Self, SystemFileError> {
+    pub(crate) fn load(file: &SystemFile, registry: &Registry) -> Result<Self, SystemFileError> {
         let faults = file.details()?.named_faults;
         let mut custom = registry.faults().custom_names();
         custom.extend(faults.keys().map(String::as_str));
@@ -145,7 +145,7 @@ impl Extensions {
         })
     }
 
-    pub fn parse(file: &SystemFile, text: &str, custom_faults: &[&str]) -> Result<Self, SystemFileError> {
+    pub(crate) fn parse(file: &SystemFile, text: &str, custom_faults: &[&str]) -> Result<Self, SystemFileError> {
         let document = toml::from_str::<Document>(text).map_err(|error| {
             (
                 error.span().unwrap_or_default(),
@@ -213,7 +213,7 @@ impl Extensions {
     }
 
     /// Returns the names of the file's own workloads, in order.
-    pub fn workload_names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn workload_names(&self) -> impl Iterator<Item = &str> {
         self.workloads.iter().map(|workload| match workload {
             CustomWorkload::Table(table) => tribunal_workload::definition::Workload::name(table),
             CustomWorkload::Command(command) => tribunal_workload::definition::Workload::name(command),
@@ -221,7 +221,7 @@ impl Extensions {
     }
 
     /// Returns the types of operations that the file lists for one of its own workloads.
-    pub fn functions(&self, workload: &str) -> BTreeSet<&str> {
+    pub(crate) fn functions(&self, workload: &str) -> BTreeSet<&str> {
         let tables = self.workloads.iter().filter_map(|own| match own {
             CustomWorkload::Table(table) if tribunal_workload::definition::Workload::name(table) == workload => {
                 Some(table)
@@ -232,7 +232,7 @@ impl Extensions {
     }
 
     /// Adds the file's workloads and faults to a registry.
-    pub fn register(&self, registry: &mut Registry) {
+    pub(crate) fn register(&self, registry: &mut Registry) {
         for (name, definition) in self.faults.clone() {
             registry.add_fault(CommandFault { name, definition });
         }
@@ -245,7 +245,7 @@ impl Extensions {
     }
 
     /// Returns the model that checks a workload in place of its built-in specification.
-    pub fn model(&self, workload: &str) -> Option<Arc<dyn Check>> {
+    pub(crate) fn model(&self, workload: &str) -> Option<Arc<dyn Check>> {
         self.models
             .get(&Some(workload.to_owned()))
             .or(self.models.get(&None))
@@ -253,7 +253,7 @@ impl Extensions {
     }
 
     /// Returns the file's checks that apply to a workload.
-    pub fn checks(&self, workload: &str) -> impl Iterator<Item = Arc<dyn Check>> {
+    pub(crate) fn checks(&self, workload: &str) -> impl Iterator<Item = Arc<dyn Check>> {
         let applies = move |names: &[String]| names.is_empty() || names.iter().any(|name| name == workload);
         let checks = self.checks.iter().filter(move |(_, workloads)| applies(workloads));
         checks.map(|(check, _)| Arc::clone(check) as Arc<dyn Check>)
@@ -267,13 +267,13 @@ impl Extensions {
     }
 
     /// Returns true if the file adds nothing to a run of this workload.
-    pub fn is_empty_for(&self, workload: &str) -> bool {
+    pub(crate) fn is_empty_for(&self, workload: &str) -> bool {
         let inspects = !self.logs.is_empty() || !self.required_assertions.is_empty();
         !inspects && self.model(workload).is_none() && self.checks(workload).next().is_none()
     }
 
     /// Reads the logs and the assertions that the nodes left in a run directory.
-    pub fn read_node_output(&self, run_dir: &Path) -> NodeOutput {
+    pub(crate) fn read_node_output(&self, run_dir: &Path) -> NodeOutput {
         let entries = std::fs::read_dir(run_dir.join("nodes")).into_iter().flatten().flatten();
         let mut nodes: Vec<_> = entries.map(|entry| entry.path()).collect();
         nodes.sort();
@@ -284,7 +284,7 @@ impl Extensions {
     }
 
     /// Returns a result for each log pattern and each assertion.
-    pub fn assess_node_output(&self, output: &NodeOutput) -> Vec<CheckResult> {
+    pub(crate) fn assess_node_output(&self, output: &NodeOutput) -> Vec<CheckResult> {
         let mut results = self.logs.assess(&output.logs);
         results.extend(assertions::assess(&output.assertions, &self.required_assertions));
         results
@@ -300,7 +300,7 @@ pub(crate) struct NodeOutput {
 
 impl NodeOutput {
     /// Adds the output of another run of the nodes.
-    pub fn add(&mut self, other: Self) {
+    pub(crate) fn add(&mut self, other: Self) {
         self.logs.add(other.logs);
         self.assertions.add(other.assertions);
     }

@@ -42,7 +42,7 @@ pub(super) struct WorkloadBase {
 }
 
 impl WorkloadBase {
-    pub fn new(
+    pub(crate) fn new(
         name: &str,
         reads: Vec<String>,
         setup: Vec<Spanned<OperationTable>>,
@@ -66,7 +66,7 @@ impl WorkloadBase {
     }
 
     /// Returns a request of this type without fields.
-    pub fn empty_request(&self, function: &str) -> Result<Request, OperationError> {
+    pub(crate) fn empty_request(&self, function: &str) -> Result<Request, OperationError> {
         if function.is_empty() || function == "init" {
             return Err(OperationError::Type(function.to_owned()));
         }
@@ -219,7 +219,7 @@ pub(super) struct TableWorkload {
 }
 
 impl TableWorkload {
-    pub fn new(base: WorkloadBase, tables: Spanned<Vec<Spanned<OperationTable>>>) -> Result<Self, SpannedError> {
+    pub(crate) fn new(base: WorkloadBase, tables: Spanned<Vec<Spanned<OperationTable>>>) -> Result<Self, SpannedError> {
         let all = tables.span();
         let spans: Vec<_> = tables.get_ref().iter().map(Spanned::span).collect();
         let operations = tables
@@ -255,7 +255,7 @@ impl TableWorkload {
         })
     }
 
-    pub fn functions(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn functions(&self) -> impl Iterator<Item = &str> {
         self.operations.iter().map(|operation| operation.request.function())
     }
 

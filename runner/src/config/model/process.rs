@@ -69,7 +69,7 @@ pub(super) struct ModelProcess {
 
 impl ModelProcess {
     /// Starts a model. `time` is the time limit of the whole check.
-    pub fn start(command: &[OsString], directory: &Path, time: Option<Duration>) -> Result<Self, String> {
+    pub(crate) fn start(command: &[OsString], directory: &Path, time: Option<Duration>) -> Result<Self, String> {
         let mut program = UserProgram::start("model", command, directory)?;
         let hello: ModelHandshake = read_response(&mut program, capped_timeout(START_TIMEOUT, time))?;
         if hello.protocol != PROTOCOL {
@@ -84,7 +84,7 @@ impl ModelProcess {
     }
 
     /// Sends `count` steps, given as the elements of a JSON array, and returns the outcomes of each.
-    pub fn request_outcomes(
+    pub(crate) fn request_outcomes(
         &mut self,
         steps: &[u8],
         count: usize,
@@ -128,7 +128,7 @@ pub(super) struct InternedValue {
 }
 
 impl InternedValue {
-    pub fn is_object(&self) -> bool {
+    pub(crate) fn is_object(&self) -> bool {
         self.text.starts_with('{')
     }
 }
@@ -201,7 +201,7 @@ pub(super) struct ResponseCache {
 
 impl ResponseCache {
     /// Starts the clock. The cache may use half of the memory limit.
-    pub fn new(options: &Options) -> Self {
+    pub(crate) fn new(options: &Options) -> Self {
         Self {
             process: None,
             stop: None,
@@ -214,11 +214,11 @@ impl ResponseCache {
         }
     }
 
-    pub fn time_left(&self) -> Option<Duration> {
+    pub(crate) fn time_left(&self) -> Option<Duration> {
         self.time.map(|time| time.saturating_sub(self.started.elapsed()))
     }
 
-    pub fn intern(&mut self, text: &str) -> InternedValue {
+    pub(crate) fn intern(&mut self, text: &str) -> InternedValue {
         if let Some((text, &number)) = self.values.get_key_value(text) {
             let text = Arc::clone(text);
             return InternedValue { number, text };
@@ -231,23 +231,23 @@ impl ResponseCache {
     }
 
     /// Interns a value as JSON. Equal values have equal texts, because the members of objects are sorted.
-    pub fn intern_value(&mut self, value: &Value) -> InternedValue {
+    pub(crate) fn intern_value(&mut self, value: &Value) -> InternedValue {
         self.intern(&serde_json::to_string(value).expect("values serialize"))
     }
 
-    pub fn get(&self, step: &StepQuery) -> Option<&StepOutcomes> {
+    pub(crate) fn get(&self, step: &StepQuery) -> Option<&StepOutcomes> {
         self.outcomes.get(step)
     }
 
     /// Returns each operation that the model was asked about, with each output that it returned, in no particular order.
-    pub fn outputs(&self) -> impl Iterator<Item = (&InternedValue, &InternedValue)> {
+    pub(crate) fn outputs(&self) -> impl Iterator<Item = (&InternedValue, &InternedValue)> {
         self.outcomes
             .iter()
             .flat_map(|(step, outcomes)| outcomes.iter().map(move |(_, output)| (&step.operation, output)))
     }
 
     /// Asks the model about those `steps` that are not cached.
-    pub fn fetch_uncached(&mut self, steps: impl Iterator<Item = StepQuery>) {
+    pub(crate) fn fetch_uncached(&mut self, steps: impl Iterator<Item = StepQuery>) {
         let mut seen = HashSet::new();
         let is_new = |step: &StepQuery| !self.outcomes.contains_key(step) && seen.insert(step.clone());
         let steps = steps.filter(is_new).collect_vec();
@@ -262,7 +262,7 @@ impl ResponseCache {
     }
 
     /// Asks the model again about every step, in reverse order, and fails it if a response differs.
-    pub fn verify_determinism(&mut self) {
+    pub(crate) fn verify_determinism(&mut self) {
         let steps = std::mem::take(&mut self.unconfirmed);
         let count = steps.len().max(REPEATED_MIN);
         let steps = steps.into_iter().rev().cycle().take(count).collect_vec();

@@ -116,7 +116,7 @@ words!(Awaited for Until: Write = Until::Write, Election = Until::Election, Noth
 pub(crate) struct MoveError;
 
 impl MoveTable {
-    pub fn new(one: &Move) -> Self {
+    pub(crate) fn new(one: &Move) -> Self {
         let rounded = |failovers: f64| (failovers * 100.0).round() / 100.0;
         Self {
             connect: Connection::of(one.connect),
@@ -137,7 +137,7 @@ impl MoveTable {
         }
     }
 
-    pub fn to_move(&self) -> Result<Move, MoveError> {
+    pub(crate) fn to_move(&self) -> Result<Move, MoveError> {
         let is_time = |failovers: &f64| (0.0..=FAILOVERS_MAX).contains(failovers);
         if ![self.flicker, self.linger, self.rush].iter().all(is_time) || self.burst > BURST_MAX {
             return Err(MoveError);
@@ -163,7 +163,7 @@ impl MoveTable {
 
     /// Returns the move as an inline table of TOML.
     #[cfg(feature = "bundled")]
-    pub fn to_toml(&self) -> String {
+    pub(crate) fn to_toml(&self) -> String {
         let mut text = String::new();
         let written = self.serialize(toml::ser::ValueSerializer::new(&mut text));
         written.expect("TOML can express every field");
@@ -186,9 +186,9 @@ pub(crate) struct MadeMove {
 }
 
 impl MadeMoves {
-    pub const FILE: &str = "walk.json";
+    pub(crate) const FILE: &str = "walk.json";
 
-    pub fn new(moves: &[(u64, Move)]) -> Self {
+    pub(crate) fn new(moves: &[(u64, Move)]) -> Self {
         let moves = moves.iter().map(|(time_ns, one)| MadeMove {
             time_ns: *time_ns,
             table: MoveTable::new(one),

@@ -26,7 +26,7 @@ const OF_LEADER: f64 = 0.9;
 const STREAM: u64 = 2 << 32;
 
 /// Draws the pauses for a whole run with this number of nodes.
-pub fn draw_pause_schedule(seed: u64, nodes: u16, time_limit: Duration, lease: Duration) -> Schedule {
+pub(crate) fn draw_pause_schedule(seed: u64, nodes: u16, time_limit: Duration, lease: Duration) -> Schedule {
     let stream = Stream {
         purpose: Purpose::Nemesis,
         a: 0,
@@ -63,6 +63,8 @@ pub fn draw_pause_schedule(seed: u64, nodes: u16, time_limit: Duration, lease: D
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -73,7 +75,7 @@ mod tests {
             draw_pause_schedule(7, 3, Duration::from_secs(60), Duration::from_secs(2))
         );
         assert!(drawn.steps.len() >= 12, "{} pauses", drawn.steps.len());
-        assert!(matches!(drawn.steps[0].fault.select(), Select::Leader { .. }));
+        assert_matches!(drawn.steps[0].fault.select(), Select::Leader { .. });
         for pair in drawn.steps.windows(2) {
             assert!(pair[0].duration_ms > 2_000);
             assert!(

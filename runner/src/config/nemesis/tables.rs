@@ -155,7 +155,7 @@ pub(crate) fn parse<T: for<'a> Deserialize<'a>, R>(
 
 impl NemesisTables {
     /// Parses the tables in the text of a system file. Triggers can start the `custom` faults.
-    pub fn parse(path: &Path, text: &str, custom: &[&str]) -> Result<Self, SystemFileError> {
+    pub(crate) fn parse(path: &Path, text: &str, custom: &[&str]) -> Result<Self, SystemFileError> {
         parse(path, text, |Document { nemesis, sequence }| {
             let mut sequences = BTreeMap::new();
             let text = Arc::from(text);
@@ -196,7 +196,7 @@ impl NemesisTables {
 
 impl SequenceFile {
     /// Reads a file that has one sequence.
-    pub fn load(path: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn load(path: &Path) -> anyhow::Result<Self> {
         let read = || {
             anyhow::ensure!(path.metadata()?.is_file(), "it is not a regular file");
             let mut text = String::new();
@@ -217,19 +217,19 @@ impl SequenceFile {
     }
 
     /// Returns the names of its faults, as a value of `--nemesis`.
-    pub fn fault_names(&self) -> String {
+    pub(crate) fn fault_names(&self) -> String {
         let names: Vec<&str> = self.sequence.steps.iter().map(|step| step.fault.as_str()).collect();
         names.join(",")
     }
 
     /// Checks that each step names one of the `known` faults.
-    pub fn check_names(&self, known: &[&str]) -> Result<(), SystemFileError> {
+    pub(crate) fn check_names(&self, known: &[&str]) -> Result<(), SystemFileError> {
         let is_known = |step: &SequenceStep| step.kind().is_some() || known.contains(&step.fault.as_str());
         self.check_steps(|step| (!is_known(step)).then(|| unknown_fault_message(&step.fault, known)))
     }
 
     /// Checks that the cluster has enough nodes for each step.
-    pub fn check_cluster(&self, plan: &Plan) -> Result<(), SystemFileError> {
+    pub(crate) fn check_cluster(&self, plan: &Plan) -> Result<(), SystemFileError> {
         let applicable = plan.applicable();
         let last = plan.nodes + plan.spares;
         self.check_steps(|step| {

@@ -1,5 +1,6 @@
 //! Sequences, exclusions and overlap, from the flags and the files to the schedule.
 
+use std::assert_matches;
 use std::path::Path;
 
 use rand::seq::IndexedRandom as _;
@@ -41,7 +42,7 @@ fn a_sequence_file_becomes_the_schedule() {
     let steps = test.schedule().steps;
     assert!(steps.len() >= 8 && steps.len().is_multiple_of(4), "{steps:?}");
     let delay = LinkEffect::Delay { min_ms: 10, max_ms: 20 };
-    assert!(matches!(steps[2].fault, Fault::DirectedLink { effect, .. } if effect == delay));
+    assert_matches!(steps[2].fault, Fault::DirectedLink { effect, .. } if effect == delay);
     assert_eq!(steps[3].fault.to_string(), "wall-clock-jump n1 n2 (-3600000 ms)");
 }
 

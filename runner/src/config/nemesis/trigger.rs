@@ -139,7 +139,7 @@ pub(crate) enum SyntaxError {
 
 impl Trigger {
     /// Returns the name of its fault, unless that is a built-in kind.
-    pub fn custom_fault(&self) -> Option<&str> {
+    pub(crate) fn custom_fault(&self) -> Option<&str> {
         self.fault
             .injected()
             .own_name()
@@ -147,7 +147,7 @@ impl Trigger {
     }
 
     /// Returns true if it chooses its own events.
-    pub fn is_crash_point_search(&self) -> bool {
+    pub(crate) fn is_crash_point_search(&self) -> bool {
         self.kind != TriggerKind::Tour && matches!(self.event, Event::CrashPoints)
     }
 
@@ -202,7 +202,7 @@ fn require_single_short_line(text: &str) -> Result<&str, SyntaxError> {
 
 impl Trigger {
     /// Parses a trigger whose fault is a built-in one, or has one of the `custom` names.
-    pub fn parse(text: &str, custom: &[&str]) -> Result<Self, SyntaxError> {
+    pub(crate) fn parse(text: &str, custom: &[&str]) -> Result<Self, SyntaxError> {
         let (name, mut rest) = match require_single_short_line(text)? {
             "crash-points" | TOUR | SCENARIOS => ("kill", "at crash-points"),
             text => split_first_word(text),

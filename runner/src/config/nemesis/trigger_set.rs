@@ -21,7 +21,7 @@ pub(crate) struct TriggerSet {
 }
 
 impl TriggerSet {
-    pub fn of_kind(&self, kind: TriggerKind) -> Vec<Trigger> {
+    pub(crate) fn of_kind(&self, kind: TriggerKind) -> Vec<Trigger> {
         self.triggers
             .iter()
             .filter(|trigger| trigger.kind == kind)
@@ -29,7 +29,7 @@ impl TriggerSet {
             .collect()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.triggers.is_empty() && self.steps.is_empty() && !self.is_observed
     }
 }

@@ -37,14 +37,14 @@ pub(crate) struct OpenRequestLimits {
 }
 
 impl OpenRequestLimits {
-    pub fn total(self) -> u32 {
+    pub(crate) fn total(self) -> u32 {
         self.reads + self.writes + self.burst
     }
 }
 
 impl RunSpec {
     /// Returns true if the schedule has a walk.
-    pub fn has_walk(&self) -> bool {
+    pub(crate) fn has_walk(&self) -> bool {
         let is_named = match &self.nemesis.fixed_schedule {
             Some(schedule) => schedule.steps.iter().any(|step| is_walk(&step.fault)),
             None => self.nemesis.custom.iter().any(|name| name == walk::NAME),
@@ -53,7 +53,7 @@ impl RunSpec {
     }
 
     /// Returns the time at which a drawn walk starts. Other faults come first, while maintenance runs beside it.
-    pub fn walk_start(&self) -> Duration {
+    pub(crate) fn walk_start(&self) -> Duration {
         let is_beside = |name: &String| name == walk::NAME || self.checks.extensions.search.maintenance.contains(name);
         let nemesis = &self.nemesis;
         match nemesis.custom.iter().all(is_beside) && nemesis.kinds.iter().all(|kind| kind.group() == "maintenance") {
@@ -69,12 +69,12 @@ impl RunSpec {
     }
 
     /// Returns true if a client is only a connection, and needs no process on either side.
-    pub fn has_cheap_clients(&self) -> bool {
+    pub(crate) fn has_cheap_clients(&self) -> bool {
         self.system.has_declared_client || self.clients.factory.protocol() == Protocol::Etcd
     }
 
     /// All limits are zero if the run has no walk, or only its ordinary clients.
-    pub fn walk_request_limits(&self) -> OpenRequestLimits {
+    pub(crate) fn walk_request_limits(&self) -> OpenRequestLimits {
         // The record of a simulation has no flags, and must give the same clients.
         let takes_clients =
             self.system.has_virtual_time || self.takes_extra_clients() && !self.clients.limits.binds_keys;
@@ -87,7 +87,7 @@ impl RunSpec {
     }
 
     /// Returns true if the walk's clients would use a set, if the system file had one.
-    pub fn could_have_set_beside_walk(&self) -> bool {
+    pub(crate) fn could_have_set_beside_walk(&self) -> bool {
         let system = &self.system;
         let is_own_client = system.has_configured_client && system.built_in_client.is_none();
         let is_linearizable = |model: Consistency| model == Consistency::Linearizable;
@@ -98,7 +98,7 @@ impl RunSpec {
             && !system.may_hold_old_data
     }
 
-    pub fn has_set_beside_walk(&self) -> bool {
+    pub(crate) fn has_set_beside_walk(&self) -> bool {
         let promises_less = self
             .system
             .guarantees
@@ -109,7 +109,7 @@ impl RunSpec {
 
     /// A simulation has its own schedules of member changes. Stores promise neither a bound on their outage, nor that they
     /// work between two versions.
-    pub fn may_operate(&self) -> bool {
+    pub(crate) fn may_operate(&self) -> bool {
         let system = &self.system;
         !system.has_virtual_time
             && !system.may_hold_old_data
@@ -118,7 +118,7 @@ impl RunSpec {
     }
 
     /// Returns the faults that a walk adds because the system file claims to tolerate them.
-    pub fn faults_claimed_for_walk(&self) -> Vec<FaultKind> {
+    pub(crate) fn faults_claimed_for_walk(&self) -> Vec<FaultKind> {
         let table = &self.checks.extensions.search;
         let has_steady_clocks = self.clients.workload.profile().needs_steady_clocks;
         let is_possible = |kind: &FaultKind| match kind {

@@ -81,7 +81,7 @@ pub(crate) struct CallerOptions {
 }
 
 impl CallerOptions {
-    pub fn for_generated_test() -> Self {
+    pub(crate) fn for_generated_test() -> Self {
         Self {
             is_generated: true,
             ..Self::default()

@@ -184,7 +184,7 @@ enum InvalidNumber {
 }
 
 fn parse_milliseconds(text: &str) -> Result<Duration, InvalidNumber> {
-    let number = text.strip_suffix("ms").unwrap_or(text).parse::<f64>().ok();
+    let number = text.trim_suffix("ms").parse::<f64>().ok();
     let time = number.and_then(|number| Duration::try_from_secs_f64(number / 1_000.0).ok());
     time.ok_or(InvalidNumber::Milliseconds)
 }

@@ -18,7 +18,6 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::{Args, FromArgMatches as _};
 use serde::Serialize;
-pub use tribunal_clients::without_secrets;
 use tribunal_workload::Lie;
 use tribunal_world_process::Snapshots;
 
@@ -363,14 +362,8 @@ impl RunConfig {
     }
 
     /// Parses flags that are known to be valid, and panics otherwise. All other flags have their defaults.
-    pub fn from_words(words: &[&str]) -> Self {
+    pub(crate) fn from_words(words: &[&str]) -> Self {
         Self::parse_words(words.iter().map(ToString::to_string)).expect("the flags are valid")
-    }
-
-    /// Plants a bug, and sets the directory for run directories.
-    pub fn plant(&mut self, defect: &str, runs_dir: PathBuf) {
-        self.defect = vec![defect.to_owned()];
-        self.runs_dir = runs_dir;
     }
 
     /// Parses `words`; all other flags have their defaults.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -55,19 +55,6 @@ impl RunConfig {
     /// Parses the result of [`RunConfig::flags`].
     pub(crate) fn from_flags(flags: &BTreeMap<String, String>) -> anyhow::Result<Self> {
         Self::parse_words(flags.iter().map(|(flag, value)| flag_word(flag, value)))
-    }
-
-    /// Returns the settings of the run in `from`, with another directory for runs. `system` replaces its system.
-    ///
-    /// # Errors
-    /// Returns the errors of [`RunConfig::repeating`].
-    pub fn of_run(from: &Path, system: Option<String>, runs_dir: PathBuf) -> anyhow::Result<Self> {
-        let config = Self {
-            system,
-            runs_dir,
-            ..Self::default()
-        };
-        config.repeating(from)
     }
 
     /// Returns the settings of the run in `from`, in which those that are set here replace the recorded ones.

@@ -110,7 +110,7 @@ pub(crate) struct ServerUrl(pub Result<Url, UrlError>);
 
 impl ServerUrl {
     /// Keeps a mistake for later, because clap would print it together with the whole text.
-    pub(crate) fn parse(text: &str) -> Result<Self, std::convert::Infallible> {
+    pub(crate) fn parse(text: &str) -> Result<Self, !> {
         Ok(Self(text.parse()))
     }
 }
@@ -134,24 +134,24 @@ pub fn positive_duration(text: &str) -> Result<Duration, String> {
 
 /// A number in all, such as `10`, or for each node, such as `2n`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PerNode {
+pub(crate) struct PerNode {
     number: u32,
     each: bool,
 }
 
 impl PerNode {
     /// Creates a number in all.
-    pub fn all(number: u32) -> Self {
+    pub(crate) fn all(number: u32) -> Self {
         Self { number, each: false }
     }
 
     /// Creates a number for each node.
-    pub fn each(number: u32) -> Self {
+    pub(crate) fn each(number: u32) -> Self {
         Self { number, each: true }
     }
 
     /// Returns the number for a cluster of `nodes`.
-    pub fn resolve(self, nodes: u16) -> u32 {
+    pub(crate) fn resolve(self, nodes: u16) -> u32 {
         if self.each {
             self.number.saturating_mul(u32::from(nodes))
         } else {
@@ -167,7 +167,7 @@ impl std::fmt::Display for PerNode {
 }
 
 /// Parses a [`PerNode`].
-pub fn per_node(text: &str) -> Result<PerNode, String> {
+pub(crate) fn per_node(text: &str) -> Result<PerNode, String> {
     let (digits, each) = text.strip_suffix('n').map_or((text, false), |digits| (digits, true));
     match digits.parse() {
         Ok(number) if (1..=10_000).contains(&number) => Ok(PerNode { number, each }),
@@ -264,7 +264,7 @@ fn parse_range(text: &str, what: &str) -> Result<Seeds, String> {
 }
 
 /// Parses the value of an object: an integer, or any other text as it is.
-pub fn value(text: &str) -> Result<Value, std::convert::Infallible> {
+pub fn value(text: &str) -> Result<Value, !> {
     Ok(text.parse().map_or_else(|_| text.into(), Value::Int))
 }
 

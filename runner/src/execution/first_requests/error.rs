@@ -54,7 +54,7 @@ pub(super) struct FailedRequest {
 }
 
 impl SentRequest {
-    pub fn new(step: Step, node: NodeId, op: &Op, mut exchange: Exchange) -> Self {
+    pub(crate) fn new(step: Step, node: NodeId, op: &Op, mut exchange: Exchange) -> Self {
         if exchange.request.is_empty() {
             exchange.request = match &op.input {
                 Value::Null => op.function.to_owned(),
@@ -64,24 +64,24 @@ impl SentRequest {
         Self { step, node, exchange }
     }
 
-    pub fn failed(self, problem: Problem) -> FailedRequest {
+    pub(crate) fn failed(self, problem: Problem) -> FailedRequest {
         FailedRequest { request: self, problem }
     }
 }
 
 impl FailedRequest {
-    pub fn unsent(step: Step, node: NodeId, cause: Cause) -> Self {
+    pub(crate) fn unsent(step: Step, node: NodeId, cause: Cause) -> Self {
         let exchange = Exchange::default();
         SentRequest { step, node, exchange }.failed(Problem::NoConnection(cause))
     }
 
     /// Returns true if the response points to a setting, unlike that of a node which does not serve.
-    pub fn has_own_advice(&self) -> bool {
+    pub(crate) fn has_own_advice(&self) -> bool {
         self.request.exchange.advice.is_some()
             || !matches!(self.problem, Problem::NoConnection(_) | Problem::Unsuccessful(_))
     }
 
-    pub fn response_text(&self) -> &str {
+    pub(crate) fn response_text(&self) -> &str {
         match (&self.request.exchange.response, &self.problem) {
             (Some(response), _) => response,
             (None, Problem::NoConnection(cause) | Problem::Unsuccessful(cause)) => &cause.text,
@@ -90,7 +90,7 @@ impl FailedRequest {
     }
 
     /// Returns the time for which the same response may be that of a store which is still starting.
-    pub fn patience(&self, settings: &FirstRequests<'_>, works_elsewhere: bool) -> Duration {
+    pub(crate) fn patience(&self, settings: &FirstRequests<'_>, works_elsewhere: bool) -> Duration {
         let is_silence = |cause: &Cause| {
             matches!(
                 cause.code,
@@ -108,7 +108,7 @@ impl FailedRequest {
         (settings.timeout / divisor).max(PATIENCE_MIN)
     }
 
-    pub fn to_error(&self, settings: &FirstRequests<'_>, works_elsewhere: bool) -> SetupError {
+    pub(crate) fn to_error(&self, settings: &FirstRequests<'_>, works_elsewhere: bool) -> SetupError {
         let detail = format!("{}; {}", self.describe(), self.remedy(settings, works_elsewhere));
         SetupError {
             detail: settings

@@ -95,7 +95,7 @@ struct Trial<'a, 'w, E, C, R> {
 
 impl<'a> FirstRequests<'a> {
     /// Returns `None` if the user has set up no client, or if the workload has no plain write and read.
-    pub fn of_run(spec: &'a RunSpec, cluster: Option<&'a Cluster>, notice: &'a dyn Fn(&str)) -> Option<Self> {
+    pub(crate) fn of_run(spec: &'a RunSpec, cluster: Option<&'a Cluster>, notice: &'a dyn Fn(&str)) -> Option<Self> {
         let system = &spec.system;
         let profile = spec.clients.workload.profile();
         let protocol = spec.clients.factory.protocol();
@@ -117,13 +117,13 @@ impl<'a> FirstRequests<'a> {
     }
 
     /// Returns the number of clients that [`FirstRequests::send`] needs for so many nodes.
-    pub fn client_count(&self, nodes: usize) -> usize {
+    pub(crate) fn client_count(&self, nodes: usize) -> usize {
         if self.is_routed { nodes.min(1) } else { nodes }
     }
 
     /// Sends the requests through each client, and returns the keys that were written. The first generator supplies all
     /// values. A stop or a node's crash ends this early, and is left to the caller to report.
-    pub async fn send<'w, E: Env, C: Client, R: Recorder>(
+    pub(crate) async fn send<'w, E: Env, C: Client, R: Recorder>(
         &self,
         clients: impl IntoIterator<Item = (Worker<'w, E, C, R>, &'w mut dyn Generator)>,
     ) -> Result<Vec<String>, SetupError> {

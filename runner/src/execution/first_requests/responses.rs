@@ -19,7 +19,7 @@ pub(super) struct ResponseExaminer<'a> {
 }
 
 impl<'a> ResponseExaminer<'a> {
-    pub fn new(settings: &'a FirstRequests<'a>) -> Self {
+    pub(crate) fn new(settings: &'a FirstRequests<'a>) -> Self {
         Self {
             settings,
             written: Vec::new(),
@@ -29,12 +29,12 @@ impl<'a> ResponseExaminer<'a> {
         }
     }
 
-    pub fn may_have_written(&self) -> bool {
+    pub(crate) fn may_have_written(&self) -> bool {
         !self.written.is_empty()
     }
 
     /// Returns `None` if the client has worked, even if the store's data is wrong.
-    pub fn examine(&mut self, request: SentRequest, op: &Op, completion: &Completion) -> Option<FailedRequest> {
+    pub(crate) fn examine(&mut self, request: SentRequest, op: &Op, completion: &Completion) -> Option<FailedRequest> {
         let step = request.step;
         if step == Step::Write && !matches!(completion, Completion::Fail(_)) {
             self.written.push(op.input.get("value").cloned().unwrap_or_default());

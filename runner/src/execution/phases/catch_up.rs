@@ -43,7 +43,7 @@ struct Progress {
 
 impl<'a> CatchUpWait<'a> {
     /// Returns `None` unless the leader is known, and has reported an index.
-    pub fn start(recorder: &'a Recorder, nodes: Vec<NodeId>, bound: Duration) -> Option<Self> {
+    pub(crate) fn start(recorder: &'a Recorder, nodes: Vec<NodeId>, bound: Duration) -> Option<Self> {
         let (leader, _) = recorder.counts().leader?;
         let leader = recorder.with_statuses(|log| log.latest(leader).cloned())?;
         leader.status.progress()?;
@@ -69,7 +69,7 @@ impl<'a> CatchUpWait<'a> {
     }
 
     /// Records the followers that have caught up or are stuck. Returns true while others are awaited.
-    pub fn poll(&mut self) -> bool {
+    pub(crate) fn poll(&mut self) -> bool {
         let mut behind = std::mem::take(&mut self.behind);
         behind.retain(|node, progress| self.is_awaited(*node, progress));
         self.behind = behind;

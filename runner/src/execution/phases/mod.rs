@@ -79,7 +79,7 @@ pub(crate) struct PhaseRunner<'a, W> {
 }
 
 impl<'a, W: World> PhaseRunner<'a, W> {
-    pub fn new(run: ActiveRun<'a>, world: &'a W) -> Self {
+    pub(crate) fn new(run: ActiveRun<'a>, world: &'a W) -> Self {
         Self {
             spec: run.spec,
             world,
@@ -93,7 +93,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     }
 
     /// Runs all phases, and adds to `seen` the observations that are not part of the history.
-    pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) {
+    pub(crate) async fn run(&self, schedule: &Schedule, seen: &mut Observations) {
         // A walk has clients of its own for its spare node, which is a member only briefly.
         let spare_is_for_walk =
             self.spec.system.can_add_nodes && !self.spec.nemesis.kinds.contains(&FaultKind::MemberGrow);

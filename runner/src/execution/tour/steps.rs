@@ -40,7 +40,7 @@ pub(crate) enum TourStep {
 }
 
 impl TourStep {
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match self {
             Self::Steady => "steady writes".to_owned(),
             Self::Lag { is_long, is_partition } => format!(
@@ -62,7 +62,7 @@ impl TourStep {
         }
     }
 
-    pub fn is_long_lag(&self) -> bool {
+    pub(crate) fn is_long_lag(&self) -> bool {
         matches!(self, Self::Lag { is_long: true, .. })
     }
 }
@@ -80,7 +80,7 @@ pub(crate) struct ReplicaRoles {
 
 impl ReplicaRoles {
     /// Gives the part of the late node to `node`.
-    pub fn with_lagging_node(mut self, node: NodeId) -> Self {
+    pub(crate) fn with_lagging_node(mut self, node: NodeId) -> Self {
         if let Some(peer) = self.peers.iter_mut().find(|peer| **peer == node) {
             std::mem::swap(peer, &mut self.late);
         }
@@ -124,7 +124,7 @@ fn is_fault_kind_allowed(spec: &RunSpec, kind: FaultKind) -> bool {
 
 impl<H: TourHost, T: Target> Tour<'_, H, T> {
     /// Returns the steps for this system, apart from the first.
-    pub fn steps(&self) -> Vec<TourStep> {
+    pub(crate) fn steps(&self) -> Vec<TourStep> {
         let mut steps = Vec::new();
         if self.replicas.len() > 1 {
             for (is_long, is_partition) in [false, true].into_iter().cartesian_product([false, true]) {
@@ -172,7 +172,7 @@ impl<H: TourHost, T: Target> Tour<'_, H, T> {
             .collect()
     }
 
-    pub async fn assign_roles(&mut self) -> ReplicaRoles {
+    pub(crate) async fn assign_roles(&mut self) -> ReplicaRoles {
         let leader = self.target.leader().await;
         let mut replicas = self.replicas.clone();
         replicas.shuffle(&mut self.rng);
@@ -186,7 +186,7 @@ impl<H: TourHost, T: Target> Tour<'_, H, T> {
     }
 
     /// Returns the node that a step is about.
-    pub fn step_target_node(&self, step: &TourStep, roles: &ReplicaRoles) -> Option<NodeId> {
+    pub(crate) fn step_target_node(&self, step: &TourStep, roles: &ReplicaRoles) -> Option<NodeId> {
         match step {
             TourStep::Steady => None,
             TourStep::DeposedLeader => Some(roles.leader),
@@ -219,7 +219,7 @@ impl<H: TourHost, T: Target> Tour<'_, H, T> {
         })
     }
 
-    pub async fn perform_step(&mut self, step: &TourStep, roles: &ReplicaRoles) -> StepResult<H> {
+    pub(crate) async fn perform_step(&mut self, step: &TourStep, roles: &ReplicaRoles) -> StepResult<H> {
         let is_allowed = match step {
             TourStep::Steady | TourStep::Maintenance { .. } => true,
             TourStep::Lag { is_partition, .. } => self.allows(&[(&lag_fault(*is_partition), &[roles.late])], roles),

@@ -1,7 +1,6 @@
 //! Performs the steps of the tour in paused time, on a model of a store with majority quorums.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
 use rand::SeedableRng as _;
@@ -30,9 +29,9 @@ struct ModelState {
 }
 
 impl TourHost for ModelStore {
-    type Abort = Infallible;
+    type Abort = !;
 
-    async fn kill(&self, nodes: &[NodeId]) -> Result<(), Infallible> {
+    async fn kill(&self, nodes: &[NodeId]) -> Result<(), !> {
         self.start_fault(&KILL, nodes).await.unwrap();
         let state = &mut *lock(&self.0);
         let killed = state.away.values().filter(|kind| **kind == FaultKind::Kill).count();
@@ -42,7 +41,7 @@ impl TourHost for ModelStore {
         Ok(())
     }
 
-    async fn restart(&self, nodes: &[NodeId]) -> Result<(), Infallible> {
+    async fn restart(&self, nodes: &[NodeId]) -> Result<(), !> {
         self.stop_fault(&KILL, nodes).await
     }
 
@@ -57,14 +56,14 @@ impl TourHost for ModelStore {
         Effect::Proved(String::new())
     }
 
-    async fn stop_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), Infallible> {
+    async fn stop_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), !> {
         for node in nodes {
             assert_eq!(lock(&self.0).away.remove(node), Some(fault.kind()));
         }
         Ok(())
     }
 
-    async fn write(&self, count: u64) -> Result<bool, Infallible> {
+    async fn write(&self, count: u64) -> Result<bool, !> {
         let state = &mut *lock(&self.0);
         let mut present = state.logs.clone();
         present.retain(|node, _| !state.away.contains_key(node));
@@ -81,7 +80,7 @@ impl TourHost for ModelStore {
         Ok(true)
     }
 
-    async fn write_without_some(&self, count: u64) -> Result<bool, Infallible> {
+    async fn write_without_some(&self, count: u64) -> Result<bool, !> {
         self.write(count).await
     }
 

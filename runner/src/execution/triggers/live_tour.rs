@@ -6,7 +6,6 @@
 #![expect(clippy::disallowed_methods, reason = "a tour follows real processes in real time")]
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -50,7 +49,7 @@ pub(super) struct LiveTourHost<'a> {
 }
 
 impl<'a> LiveTourHost<'a> {
-    pub fn new(
+    pub(crate) fn new(
         requests: &'a FaultRequests,
         recorder: &'a Recorder,
         load: &'a LoadControl,
@@ -69,7 +68,7 @@ impl<'a> LiveTourHost<'a> {
     }
 
     /// Performs steps until the future is dropped. `count` gets those with an effect as fired, and the others as skipped.
-    pub async fn run(&self, mut tour: Tour<'_, Self>, count: &RefCell<TriggerCount>) {
+    pub(crate) async fn run(&self, mut tour: Tour<'_, Self>, count: &RefCell<TriggerCount>) {
         let mut steps = tour.steps();
         if self.stalls.is_some() {
             // Only these make a running node do rare work. Under load, its other threads would soon wait for the stalled one.
@@ -190,9 +189,9 @@ fn is_kill_or_isolation(fault: &Fault) -> bool {
 }
 
 impl TourHost for LiveTourHost<'_> {
-    type Abort = Infallible;
+    type Abort = !;
 
-    async fn kill(&self, nodes: &[NodeId]) -> Result<(), Infallible> {
+    async fn kill(&self, nodes: &[NodeId]) -> Result<(), !> {
         if !nodes.is_empty() {
             // The history records a kill that fails. One that is skipped has found its node in another fault.
             let _ = self.start_fault(&KILL, nodes).await;
@@ -200,7 +199,7 @@ impl TourHost for LiveTourHost<'_> {
         Ok(())
     }
 
-    async fn restart(&self, nodes: &[NodeId]) -> Result<(), Infallible> {
+    async fn restart(&self, nodes: &[NodeId]) -> Result<(), !> {
         self.stop_fault(&KILL, nodes).await
     }
 
@@ -224,7 +223,7 @@ impl TourHost for LiveTourHost<'_> {
         }
     }
 
-    async fn stop_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), Infallible> {
+    async fn stop_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), !> {
         if let Some(requested) = self.find_active_fault(fault, nodes) {
             self.active.borrow_mut().retain(|other| !Arc::ptr_eq(other, &requested));
             self.arm_stalls();
@@ -235,7 +234,7 @@ impl TourHost for LiveTourHost<'_> {
         Ok(())
     }
 
-    async fn write(&self, count: u64) -> Result<bool, Infallible> {
+    async fn write(&self, count: u64) -> Result<bool, !> {
         self.load.set_clients_paused(false);
         let before = self.recorder.acknowledged_writes();
         let written = || self.recorder.acknowledged_writes() - before;
@@ -249,7 +248,7 @@ impl TourHost for LiveTourHost<'_> {
         Ok(true)
     }
 
-    async fn write_without_some(&self, count: u64) -> Result<bool, Infallible> {
+    async fn write_without_some(&self, count: u64) -> Result<bool, !> {
         self.write(count).await
     }
 

@@ -63,7 +63,11 @@ pub(crate) struct RunningTriggers {
 
 impl RunningTriggers {
     /// Starts to observe the cluster, if the test has triggers. `may_hit` tells whether a fault may hit a node.
-    pub fn start(run: ActiveRun<'_>, cluster: &Cluster, may_hit: impl Fn(&Fault, NodeId) -> bool) -> Option<Self> {
+    pub(crate) fn start(
+        run: ActiveRun<'_>,
+        cluster: &Cluster,
+        may_hit: impl Fn(&Fault, NodeId) -> bool,
+    ) -> Option<Self> {
         let spec = run.spec;
         let set = &run.spec.nemesis.triggers;
         let nodes = cluster.hosts();
@@ -164,7 +168,7 @@ impl RunningTriggers {
     }
 
     /// Performs the run's tour, if it has one, during the phase under faults. The nemesis undoes its last faults.
-    pub async fn run_tour(&self, run: ActiveRun<'_>, cluster: &Cluster, load: &LoadControl) {
+    pub(crate) async fn run_tour(&self, run: ActiveRun<'_>, cluster: &Cluster, load: &LoadControl) {
         let Some(count) = &self.tour else { return };
         let until_open_is = async |wanted: bool| {
             while self.engine.is_in_fault_phase() != wanted {
@@ -203,12 +207,12 @@ impl RunningTriggers {
     }
 
     /// Returns the interface for the nemesis.
-    pub fn nemesis_handle(&self) -> Arc<dyn Triggers> {
+    pub(crate) fn nemesis_handle(&self) -> Arc<dyn Triggers> {
         self.engine.clone()
     }
 
     /// Stops, and writes what the triggers did into the run directory.
-    pub fn finish(self, dir: &Path) -> Result<(), RunError> {
+    pub(crate) fn finish(self, dir: &Path) -> Result<(), RunError> {
         self.engine.close();
         let mut record = self.engine.finish();
         record.triggers.extend(self.tour.map(RefCell::into_inner));

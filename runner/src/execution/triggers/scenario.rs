@@ -75,7 +75,7 @@ pub(super) struct ScenarioLimits {
 }
 
 impl ScenarioLimits {
-    pub fn generate_scenario(&self, rng: &mut impl Rng) -> Scenario {
+    pub(crate) fn generate_scenario(&self, rng: &mut impl Rng) -> Scenario {
         let lag = if self.has_heavy_load { 18 } else { 5 };
         let setups = [
             (ScenarioSetup::Crash, 1),

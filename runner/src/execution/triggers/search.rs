@@ -137,7 +137,7 @@ struct AwaitedPoints {
 }
 
 impl CrashPointSearch {
-    pub fn new(limits: ScenarioLimits, history: CrashPointHistory, rng: &mut impl Rng) -> Self {
+    pub(crate) fn new(limits: ScenarioLimits, history: CrashPointHistory, rng: &mut impl Rng) -> Self {
         Self {
             scenario: limits.generate_scenario(rng),
             limits,
@@ -147,12 +147,12 @@ impl CrashPointSearch {
     }
 
     /// Returns the step that follows `count` earlier ones in the current scenario.
-    pub fn scenario_step(&self, count: usize) -> Option<ScenarioStep> {
+    pub(crate) fn scenario_step(&self, count: usize) -> Option<ScenarioStep> {
         self.scenario.steps.get(count).copied()
     }
 
     /// Moves on to the next scenario.
-    pub fn start_next_scenario(&mut self, rng: &mut impl Rng) {
+    pub(crate) fn start_next_scenario(&mut self, rng: &mut impl Rng) {
         // Waiting for points that do not occur wastes a scenario, so each such wait doubles the time until the next one.
         for place in self.awaited.take().into_iter().flat_map(|awaited| awaited.armed) {
             self.update_turn_count(place, |turns| turns.saturating_mul(2).saturating_add(2));
@@ -163,7 +163,7 @@ impl CrashPointSearch {
     /// Chooses the points at which to interrupt a recovery, unless they have been chosen. On nodes that have not
     /// restarted, only points that this run has seen at most `rare` times count: the others occur before the recovery
     /// has begun.
-    pub fn choose_recovery_points(&mut self, points: &CrashPointCounts, rare: u64, rng: &mut impl Rng) {
+    pub(crate) fn choose_recovery_points(&mut self, points: &CrashPointCounts, rare: u64, rng: &mut impl Rng) {
         if self.awaited.is_some() {
             return;
         }
@@ -195,7 +195,7 @@ impl CrashPointSearch {
     }
 
     /// Returns the log lines or the file operations that are not armed on a node, or `None` if none is armed.
-    pub fn unarmed_points(&self, of_logs: bool, is_restarted: bool) -> Option<BTreeSet<String>> {
+    pub(crate) fn unarmed_points(&self, of_logs: bool, is_restarted: bool) -> Option<BTreeSet<String>> {
         let awaited = self.awaited.as_ref().filter(|awaited| awaited.of_logs == of_logs)?;
         let places = awaited.known.iter().map(|name| (is_restarted, name.clone()));
         let unarmed = places.filter(|place| !awaited.armed.contains(place));
@@ -203,7 +203,7 @@ impl CrashPointSearch {
     }
 
     /// Notes that a crash at this place has interrupted the recovery.
-    pub fn mark_tried(&mut self, place: RecoveryPoint) {
+    pub(crate) fn mark_tried(&mut self, place: RecoveryPoint) {
         self.awaited = None;
         self.update_turn_count(place, |turns| turns.saturating_add(1));
     }

@@ -76,18 +76,18 @@ struct LaggingNode {
 
 impl EventDetector {
     /// Notes that a fault on `node` ends at `now`.
-    pub fn mark_lagging(&mut self, node: NodeId, received: u64, now: Duration) {
+    pub(crate) fn mark_lagging(&mut self, node: NodeId, received: u64, now: Duration) {
         let until = now + LAGS_FOR;
         let window = (now, received);
         self.lagging.insert(node, LaggingNode { until, window });
     }
 
-    pub fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         self.leader.map(|(node, _)| node)
     }
 
     /// Returns what has happened since the last call. `now` is the time since the start of the run.
-    pub fn poll(
+    pub(crate) fn poll(
         &mut self,
         observer: &dyn ClusterView,
         nodes: &[NodeId],

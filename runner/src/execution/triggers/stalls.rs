@@ -72,7 +72,7 @@ struct ArmedNode {
 }
 
 impl DiskStallInjector {
-    pub fn new(config: StallConfig, observer: Observer, recorder: Recorder) -> Self {
+    pub(crate) fn new(config: StallConfig, observer: Observer, recorder: Recorder) -> Self {
         // A disk counts its operations only once it has a list of traps.
         for disk in config.nodes.iter().filter_map(|node| observer.disk(*node)) {
             set_traps(&disk, &[]);
@@ -95,20 +95,20 @@ impl DiskStallInjector {
     }
 
     /// Begins and ends stalls. `is_open` is true during the phase under faults.
-    pub fn poll(&self, is_open: bool) {
+    pub(crate) fn poll(&self, is_open: bool) {
         let mut state = lock(&self.0);
         state.is_open = is_open;
         state.update();
     }
 
     /// Lets only this node stall. `None` also ends a stall.
-    pub fn set_target_node(&self, node: Option<NodeId>) {
+    pub(crate) fn set_target_node(&self, node: Option<NodeId>) {
         let mut state = lock(&self.0);
         state.aimed_at = node;
         state.update();
     }
 
-    pub fn stalled_node(&self) -> Option<NodeId> {
+    pub(crate) fn stalled_node(&self) -> Option<NodeId> {
         let state = lock(&self.0);
         state
             .armed
@@ -117,7 +117,7 @@ impl DiskStallInjector {
             .map(|armed| armed.node)
     }
 
-    pub fn trigger_record(&self) -> TriggerRecord {
+    pub(crate) fn trigger_record(&self) -> TriggerRecord {
         lock(&self.0).record.clone()
     }
 }

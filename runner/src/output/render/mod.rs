@@ -115,7 +115,7 @@ fn detail_from(note: &Note, assessed: &Assessed) -> String {
 
 impl TestResults {
     /// Returns the report.
-    pub fn render(mut self, policy: &ExitPolicy, sources: Sources<'_>) -> RenderedTest {
+    pub(crate) fn render(mut self, policy: &ExitPolicy, sources: Sources<'_>) -> RenderedTest {
         self.causes.resize(self.findings.len(), None);
         if let Some(nodes) = sources.real_nodes {
             self.add_outage_findings(nodes, sources.file);
@@ -296,7 +296,7 @@ impl TestResults {
 #[cfg(test)]
 impl Assessed {
     /// Returns the rendered sentence.
-    pub fn detail(&self) -> String {
+    pub(crate) fn detail(&self) -> String {
         property(self).detail
     }
 }

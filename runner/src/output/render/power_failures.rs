@@ -38,7 +38,7 @@ pub(super) struct PowerFailures<'a> {
 }
 
 impl<'a> PowerFailures<'a> {
-    pub fn new(traces: RealNodes<'a>, nodes: usize) -> Self {
+    pub(crate) fn new(traces: RealNodes<'a>, nodes: usize) -> Self {
         let kills = traces.events.iter().filter_map(|event| match event {
             Event::Node(kill) if kill.state == NodeState::Killed => Some(kill),
             _ => None,
@@ -64,7 +64,7 @@ impl<'a> PowerFailures<'a> {
     }
 
     /// `crashed` is the node whose crash the finding describes.
-    pub fn add_to(&self, finding: &mut Finding, crashed: Option<NodeId>) {
+    pub(crate) fn add_to(&self, finding: &mut Finding, crashed: Option<NodeId>) {
         if is_from_probe(finding) {
             return;
         }

@@ -29,7 +29,7 @@ pub(crate) struct Cause {
 impl Cause {
     /// Returns the cause of a crash: its error and the place that raised it, or else the exit status. A process that ends
     /// without an error has an arbitrary last line.
-    pub fn of_exit(exit: &NodeExit) -> Self {
+    pub(crate) fn of_exit(exit: &NodeExit) -> Self {
         let mut cause = Self::of_output(exit.cause());
         match exit.status() {
             _ if exit.cause().error().is_some() => {}
@@ -41,7 +41,7 @@ impl Cause {
     }
 
     /// Returns the cause for an error message of the system, or for the lack of one.
-    pub fn of_error(error: Option<&str>) -> Self {
+    pub(crate) fn of_error(error: Option<&str>) -> Self {
         Self::of_output(&CrashCause::from_error(error.unwrap_or_default()))
     }
 
@@ -64,7 +64,7 @@ impl Cause {
     }
 
     /// Returns a cause that has only a fixed name.
-    pub fn named(name: &str) -> Self {
+    pub(crate) fn named(name: &str) -> Self {
         Self {
             parts: vec![name.to_owned()],
             output: None,
@@ -73,17 +73,17 @@ impl Cause {
 
     /// Returns this cause, made more specific by another.
     #[must_use]
-    pub fn and(mut self, more: &Self) -> Self {
+    pub(crate) fn and(mut self, more: &Self) -> Self {
         self.parts.extend_from_slice(&more.parts);
         self.output = self.output.or_else(|| more.output.clone());
         self
     }
 
-    pub fn parts(&self) -> &[String] {
+    pub(crate) fn parts(&self) -> &[String] {
         &self.parts
     }
 
-    pub fn output(&self) -> Option<&CrashCause> {
+    pub(crate) fn output(&self) -> Option<&CrashCause> {
         self.output.as_ref()
     }
 }

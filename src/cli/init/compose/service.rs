@@ -75,8 +75,7 @@ impl Service {
             .next_back()
             .and_then(|mut words| words.find(|word| !word.starts_with("--")));
         let copied = instructions("COPY").chain(instructions("ADD")).flatten();
-        let copied =
-            copied.filter_map(|source| Some(context.as_ref()?.join(source)).filter(|_| !source.starts_with('/')));
+        let copied = copied.filter_map(|source| (!source.starts_with('/')).then_some(context.as_ref()?.join(source)));
         let starts = instructions("ENTRYPOINT")
             .chain(instructions("CMD"))
             .flatten()

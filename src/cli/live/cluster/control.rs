@@ -7,7 +7,7 @@ use tribunal_runner::control;
 
 /// The commands for a running cluster.
 #[derive(Clone, Debug, Subcommand)]
-pub enum ClusterCommand {
+pub(crate) enum ClusterCommand {
     /// Kill nodes (SIGKILL); they stay down until `heal`
     Kill(Targets),
     /// Pause nodes (SIGSTOP) until `heal`
@@ -26,7 +26,7 @@ pub enum ClusterCommand {
 
 /// The nodes that a command applies to.
 #[derive(Clone, Debug, Args)]
-pub struct Targets {
+pub(crate) struct Targets {
     /// Nodes, such as n1, or `leader`
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
@@ -36,14 +36,14 @@ pub struct Targets {
 
 /// The cluster that a command applies to.
 #[derive(Clone, Debug, Args)]
-pub struct ClusterDir {
+pub(crate) struct ClusterDir {
     /// Directory of the cluster, which it prints when it starts
     #[arg(long, default_value = "runs/cluster/latest", value_name = "DIR")]
     dir: PathBuf,
 }
 
 /// Sends a command to the cluster, and prints the response.
-pub fn send(act: &ClusterCommand) -> anyhow::Result<()> {
+pub(crate) fn send(act: &ClusterCommand) -> anyhow::Result<()> {
     let (command, nodes, cluster) = match act {
         ClusterCommand::Kill(targets) => ("kill", &targets.nodes[..], &targets.cluster),
         ClusterCommand::Pause(targets) => ("pause", &targets.nodes[..], &targets.cluster),

@@ -31,7 +31,7 @@ const DRAWN_FOR: Duration = Duration::from_secs(48 * 60 * 60);
 /// Flags of `tribunal cluster`.
 #[derive(Clone, Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub struct ClusterArgs {
+pub(crate) struct ClusterArgs {
     #[command(subcommand)]
     act: Option<ClusterCommand>,
     /// System to start: `builtin`, `etcd`, `etcd:3.6.17` or `etcd:/path/to/etcd`
@@ -70,7 +70,7 @@ pub struct ClusterArgs {
 }
 
 /// Runs `tribunal cluster`.
-pub fn run(args: ClusterArgs) -> CommandResult {
+pub(crate) fn run(args: ClusterArgs) -> CommandResult {
     if let Some(act) = &args.act {
         control::send(act).map_err(usage_error)?;
         return Ok(0);

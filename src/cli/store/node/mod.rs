@@ -24,7 +24,7 @@ use crate::cli::run::wait_for_interrupt;
 /// Flags of `tribunal node`. Those that etcd has too keep their names and meaning.
 #[derive(Clone, Debug, Args)]
 #[command(args_override_self = true)]
-pub struct NodeArgs {
+pub(crate) struct NodeArgs {
     /// Name of this member
     #[arg(long, default_value = "default")]
     name: String,
@@ -132,7 +132,7 @@ pub struct NodeArgs {
 }
 
 /// Runs `tribunal node`.
-pub fn run(args: NodeArgs) -> CommandResult {
+pub(crate) fn run(args: NodeArgs) -> CommandResult {
     if args.version {
         answer!(
             "tribunal Version: {}\nAPI Version: etcd {ETCD_VERSION}",

@@ -23,7 +23,7 @@ pub(super) struct MonitoringFlags {
 }
 
 impl MonitoringFlags {
-    pub fn logging(&self) -> Logging {
+    pub(crate) fn logging(&self) -> Logging {
         let implied = match self.logger.as_deref() {
             Some("zap") => LogFormat::Json,
             _ => LogFormat::Console,
@@ -34,7 +34,7 @@ impl MonitoringFlags {
             .outputs(self.log_outputs.clone())
     }
 
-    pub fn has_basic_metrics(&self) -> bool {
+    pub(crate) fn has_basic_metrics(&self) -> bool {
         self.metrics == "basic"
     }
 }

@@ -90,7 +90,7 @@ pub(super) struct SecurityFlags {
 }
 
 impl SecurityFlags {
-    pub fn apply(&self, config: &mut NodeConfig) -> anyhow::Result<()> {
+    pub(crate) fn apply(&self, config: &mut NodeConfig) -> anyhow::Result<()> {
         ensure!(
             self.tls_min_version <= self.tls_max_version,
             "--tls-min-version is newer than --tls-max-version"

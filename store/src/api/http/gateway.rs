@@ -370,8 +370,7 @@ async fn stream_json_lines(consensus: impl Consensus, of: MessageDescriptor, bod
         _ => StatusCode::OK,
     };
     let lines = stream::iter(first).chain(lines);
-    let lines =
-        lines.map(|line| Ok::<_, std::convert::Infallible>(line.unwrap_or_else(|error| error.to_stream_error_line())));
+    let lines = lines.map(|line| Ok::<_, !>(line.unwrap_or_else(|error| error.to_stream_error_line())));
     http_response(status, "application/json", Body::from_stream(lines))
 }
 

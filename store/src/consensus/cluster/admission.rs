@@ -164,7 +164,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Describes what the member waits for before it takes part, or returns `None` if it does not wait.
-    pub fn waits_for(&self) -> Option<String> {
+    pub(crate) fn waits_for(&self) -> Option<String> {
         match &*self.inner.gate.lock() {
             AdmissionState::Waits(what) => Some(what.clone()),
             AdmissionState::Begun | AdmissionState::Refused(_) => None,

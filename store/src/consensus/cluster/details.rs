@@ -5,7 +5,6 @@
 //! member also publishes the details of others that its own state lacks.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::{MutexGuard, PoisonError};
 
 use openraft_rt::AsyncRuntime as _;
@@ -59,7 +58,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Keeps the details in the log up to date. Never returns.
-    pub(crate) async fn publish_details(&self) -> Infallible {
+    pub(crate) async fn publish_details(&self) -> ! {
         // Its own come first, since the others have not had the time to publish theirs yet.
         let mut members = vec![self.id().0];
         loop {

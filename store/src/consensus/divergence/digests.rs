@@ -25,7 +25,7 @@ pub(in crate::consensus) struct RecentDigests(VecDeque<StateDigest>);
 
 impl RecentDigests {
     /// Adds the state after the next entry.
-    pub fn push(&mut self, index: u64, kv: &Kv) {
+    pub(crate) fn push(&mut self, index: u64, kv: &Kv) {
         if self.0.len() == DIGESTS_MAX {
             self.0.pop_front();
         }
@@ -38,18 +38,18 @@ impl RecentDigests {
     }
 
     /// Returns the mark of an entry, or `None` if the entry is too old or not applied.
-    pub fn digest_at(&self, index: u64) -> Option<StateDigest> {
+    pub(crate) fn digest_at(&self, index: u64) -> Option<StateDigest> {
         let first = self.0.front()?.index;
         self.0.get(usize::try_from(index.checked_sub(first)?).ok()?).copied()
     }
 
-    pub fn newest(&self) -> Option<StateDigest> {
+    pub(crate) fn newest(&self) -> Option<StateDigest> {
         self.0.back().copied()
     }
 
     /// Returns the mark here of the first entry where `theirs` differs, and whether the one before is known to be
     /// equal.
-    pub fn first_difference(&self, theirs: &[StateDigest]) -> Option<(StateDigest, bool)> {
+    pub(crate) fn first_difference(&self, theirs: &[StateDigest]) -> Option<(StateDigest, bool)> {
         let mut agreed = false;
         for their in theirs {
             match self.digest_at(their.index) {
@@ -60,7 +60,7 @@ impl RecentDigests {
         None
     }
 
-    pub fn all(&self) -> Vec<StateDigest> {
+    pub(crate) fn all(&self) -> Vec<StateDigest> {
         self.0.iter().copied().collect()
     }
 }

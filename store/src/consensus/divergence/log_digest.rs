@@ -56,14 +56,14 @@ pub(in crate::consensus) struct LogDigest {
 impl LogDigest {
     /// Returns true if the log begins with a restored snapshot. The first term of any other log begins right after the
     /// founding entry.
-    pub fn begins_with_restore(&self) -> bool {
+    pub(crate) fn begins_with_restore(&self) -> bool {
         let first = self.checkpoints.term_starts.first();
         first.is_some_and(|first| first.term.0 == 1 && first.index.0 > 1)
     }
 
     /// Returns true if different entries are committed at the same indices. `chain_at` returns this member's hash chain
     /// at an entry, if it is known.
-    pub fn contradicts(&self, other: &Self, chain_at: impl Fn(LogIndex) -> Option<Chain>) -> bool {
+    pub(crate) fn contradicts(&self, other: &Self, chain_at: impl Fn(LogIndex) -> Option<Chain>) -> bool {
         let (Some(own), Some(their)) = (self.last, other.last) else {
             return false;
         };
@@ -97,7 +97,7 @@ impl DivergedPeers {
     }
 
     /// Notes the result of a comparison, and returns it.
-    pub fn record_comparison(&self, member: u64, has_diverged: bool) -> bool {
+    pub(crate) fn record_comparison(&self, member: u64, has_diverged: bool) -> bool {
         let mut diverged = self.lock();
         if has_diverged {
             diverged.insert(member);
@@ -107,12 +107,12 @@ impl DivergedPeers {
         has_diverged
     }
 
-    pub fn contains(&self, member: u64) -> bool {
+    pub(crate) fn contains(&self, member: u64) -> bool {
         self.lock().contains(&member)
     }
 
     /// Returns true if so many of these voters are in the set that the others are no majority.
-    pub fn prevent_quorum(&self, voters: &BTreeSet<u64>) -> bool {
+    pub(crate) fn prevent_quorum(&self, voters: &BTreeSet<u64>) -> bool {
         let with = voters.difference(&self.lock()).count();
         2 * with <= voters.len()
     }

@@ -40,7 +40,7 @@ impl MessageAssembler {
     ///
     /// # Errors
     /// The message is too long, or the piece is outside of it.
-    pub fn add_piece(&self, piece: &AppendPiece) -> Result<AssemblyProgress, InvalidPiece> {
+    pub(crate) fn add_piece(&self, piece: &AppendPiece) -> Result<AssemblyProgress, InvalidPiece> {
         let end = piece.offset.saturating_add(piece.bytes.len() as u64);
         if piece.length > MESSAGE_BYTES_MAX as u64 || end > piece.length {
             return Err(InvalidPiece {
@@ -77,7 +77,7 @@ impl MessageAssembler {
     }
 
     /// Frees the complete messages, once the leader has moved on to other entries.
-    pub fn release_complete(&self) {
+    pub(crate) fn release_complete(&self) {
         self.lock()
             .retain(|(_, message)| matches!(message, BufferedMessage::Partial(_)));
     }

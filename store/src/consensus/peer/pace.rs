@@ -41,7 +41,7 @@ pub(super) struct LinkPacer {
 }
 
 impl LinkPacer {
-    pub fn new(heartbeat: Duration, election: Duration) -> Self {
+    pub(crate) fn new(heartbeat: Duration, election: Duration) -> Self {
         Self {
             heartbeat,
             election,
@@ -54,7 +54,7 @@ impl LinkPacer {
     }
 
     /// Returns the size of the next piece.
-    pub fn piece_bytes(&mut self, now: Duration) -> usize {
+    pub(crate) fn piece_bytes(&mut self, now: Duration) -> usize {
         if now.saturating_sub(self.measured_at) > IDLE_ELECTIONS * self.election {
             self.piece_bytes = self.piece_bytes.min(PIECE_BYTES_FIRST);
         }
@@ -69,7 +69,7 @@ impl LinkPacer {
     }
 
     /// Returns the timeout of a call of `bytes`. A large one gets more time, since it costs more to repeat.
-    pub fn timeout(&self, bytes: usize) -> Duration {
+    pub(crate) fn timeout(&self, bytes: usize) -> Duration {
         if 2 * bytes < PIECE_BYTES_FIRST {
             return self.timeout;
         }
@@ -77,7 +77,7 @@ impl LinkPacer {
     }
 
     /// Records the response to a call of `bytes`.
-    pub fn record_response(&mut self, bytes: usize, took: Duration, now: Duration) {
+    pub(crate) fn record_response(&mut self, bytes: usize, took: Duration, now: Duration) {
         // The piece after a probe keeps the size and the timeout of the one before it.
         if self.is_probing() && bytes <= PIECE_BYTES_MIN {
             self.latency = took;
@@ -116,7 +116,7 @@ impl LinkPacer {
     }
 
     /// Records that a call of `bytes` timed out.
-    pub fn record_timeout(&mut self, bytes: usize) {
+    pub(crate) fn record_timeout(&mut self, bytes: usize) {
         self.set_timeout(2 * self.timeout(bytes));
 
         let smaller = (self.piece_bytes / 4).max(PIECE_BYTES_MIN);

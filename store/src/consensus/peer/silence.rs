@@ -58,7 +58,7 @@ struct QuorumLoss {
 }
 
 impl<E: Env> LeaderSilence<E> {
-    pub fn new(contact: Arc<LeaderContact<E>>, settings: &NodeSettings) -> Self {
+    pub(crate) fn new(contact: Arc<LeaderContact<E>>, settings: &NodeSettings) -> Self {
         Self {
             contact,
             timers: Timers {
@@ -71,12 +71,12 @@ impl<E: Env> LeaderSilence<E> {
     }
 
     /// Makes the leader send at all times.
-    pub fn disable(&self) {
+    pub(crate) fn disable(&self) {
         self.is_disabled.store(true, Ordering::Relaxed);
     }
 
     /// Returns true if this member must not send as a leader at the time `now`.
-    pub fn is_silent(&self, now: Duration) -> bool {
+    pub(crate) fn is_silent(&self, now: Duration) -> bool {
         let term = self.contact.term_led_without_quorum();
         let mut loss = self.lock();
         let Some(term) = term.filter(|_| !self.is_disabled.load(Ordering::Relaxed)) else {
@@ -92,7 +92,7 @@ impl<E: Env> LeaderSilence<E> {
     }
 
     /// Notes that a member has responded to a ping.
-    pub fn note_reachable(&self, member: MemberId) {
+    pub(crate) fn note_reachable(&self, member: MemberId) {
         if let Some(loss) = self.lock().as_mut().filter(|loss| loss.is_silent) {
             loss.reachable.insert(member.0);
         }

@@ -435,8 +435,8 @@ impl CachedLog {
         if is_committed || reaches && self.position(snapshot.index.0) == Some(snapshot) {
             return self.known_position(index);
         }
-        Some(snapshot)
-            .filter(|_| index == snapshot.index)
+        (index == snapshot.index)
+            .then_some(snapshot)
             .or_else(|| self.checkpoint_position(index))
     }
 

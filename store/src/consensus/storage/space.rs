@@ -25,25 +25,25 @@ pub(in crate::consensus) struct LogLimits {
 }
 
 impl LogLimits {
-    pub fn new(segment_bytes: u64) -> Self {
+    pub(crate) fn new(segment_bytes: u64) -> Self {
         Self {
             unit_bytes: segment_bytes.max(1 << 20),
         }
     }
 
     /// Returns true if a new snapshot should replace `stored_bytes` of snapshot and log.
-    pub fn needs_snapshot(self, stored_bytes: u64, live_bytes: u64) -> bool {
+    pub(crate) fn needs_snapshot(self, stored_bytes: u64, live_bytes: u64) -> bool {
         stored_bytes > 2 * (live_bytes + self.unit_bytes)
     }
 
     /// Returns how many bytes of applied entries stay in memory. A follower that is further behind is served from the disk.
-    pub fn cached_bytes(self) -> u64 {
+    pub(crate) fn cached_bytes(self) -> u64 {
         self.unit_bytes
     }
 
     /// Returns how many bytes of entries may stay in the log before a snapshot. A follower that needs more receives the
     /// snapshot, which is then not much larger.
-    pub fn kept_bytes(self, live_bytes: u64) -> u64 {
+    pub(crate) fn kept_bytes(self, live_bytes: u64) -> u64 {
         self.unit_bytes.max(live_bytes / 2)
     }
 }

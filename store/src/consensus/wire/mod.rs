@@ -262,7 +262,7 @@ pub(super) struct HandshakeResponse {
 
 /// The response to a [`JOIN`] request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JoinResponse {
+pub(crate) struct JoinResponse {
     /// The cluster's id.
     pub cluster: u64,
     /// The member with the given peer URLs, if there is one yet.
@@ -270,7 +270,7 @@ pub struct JoinResponse {
 }
 
 /// Encodes a [`JOIN`] request for the member with these peer URLs.
-pub fn ask_to_join(peer_urls: &[String]) -> Bytes {
+pub(crate) fn ask_to_join(peer_urls: &[String]) -> Bytes {
     encode(&peer_urls)
 }
 
@@ -278,13 +278,13 @@ pub fn ask_to_join(peer_urls: &[String]) -> Bytes {
 ///
 /// # Errors
 /// The response is malformed; the error says how.
-pub fn decode_join_response(bytes: &[u8]) -> Result<JoinResponse, String> {
+pub(crate) fn decode_join_response(bytes: &[u8]) -> Result<JoinResponse, String> {
     decode(JOIN, bytes).map_err(|error| error.to_string())
 }
 
 /// Decodes the members and their URLs, which follow the response to a [`JOIN`] request; empty if an earlier version
 /// answered.
-pub fn read_neighbours(bytes: &[u8]) -> Vec<(MemberId, Vec<String>)> {
+pub(crate) fn read_neighbours(bytes: &[u8]) -> Vec<(MemberId, Vec<String>)> {
     let neighbours = postcard::take_from_bytes::<JoinResponse>(bytes)
         .and_then(|(_, rest)| postcard::from_bytes::<Vec<(u64, Vec<String>)>>(rest));
     let neighbours = neighbours.unwrap_or_default().into_iter();

@@ -101,7 +101,7 @@ pub(in crate::consensus) enum InvalidMessage {
 }
 
 impl AppendRequest {
-    pub fn new<E: Env>(request: AppendEntriesRequest<Types<E>>) -> Self {
+    pub(crate) fn new<E: Env>(request: AppendEntriesRequest<Types<E>>) -> Self {
         let entries = request.entries.into_iter().map(|entry| {
             let payload = match entry.payload {
                 types::Payload::Blank => Payload::Blank,
@@ -121,7 +121,7 @@ impl AppendRequest {
         }
     }
 
-    pub fn into_raft<E: Env>(self) -> Result<AppendEntriesRequest<Types<E>>, InvalidMessage> {
+    pub(crate) fn into_raft<E: Env>(self) -> Result<AppendEntriesRequest<Types<E>>, InvalidMessage> {
         let mut entries = Vec::with_capacity(self.entries.len());
         for (id, payload) in self.entries {
             let payload = match payload {
@@ -148,7 +148,7 @@ impl AppendRequest {
 
 impl AppendResponse {
     /// Creates the response to a request that ends at `last`.
-    pub fn new<E: Env>(result: AppendResult<Types<E>>, last: Option<types::LogId>) -> Self {
+    pub(crate) fn new<E: Env>(result: AppendResult<Types<E>>, last: Option<types::LogId>) -> Self {
         match result {
             Ok(matched) if matched == last => Self::Success,
             Ok(matched) => Self::PartialSuccess(matched.map(LogId::from)),
@@ -158,7 +158,7 @@ impl AppendResponse {
     }
 
     /// Returns the result of a request whose entries follow `previous`, and end at `last`.
-    pub fn into_raft<E: Env>(
+    pub(crate) fn into_raft<E: Env>(
         self,
         previous: Option<types::LogId>,
         last: Option<types::LogId>,
@@ -176,7 +176,7 @@ impl AppendResponse {
 }
 
 impl VoteRequest {
-    pub fn new<E: Env>(request: &openraft::raft::VoteRequest<Types<E>>) -> Self {
+    pub(crate) fn new<E: Env>(request: &openraft::raft::VoteRequest<Types<E>>) -> Self {
         Self {
             vote: request.vote.into(),
             last: request.last_log_id.map(LogId::from),
@@ -188,7 +188,7 @@ impl VoteRequest {
     ///
     /// A transfer overrides only the lease of the leader that began it. That is the leader of the term before the
     /// candidate's, and a term has only one, so the message need not name it.
-    pub fn into_raft<E: Env>(self, leader: u64) -> openraft::raft::VoteRequest<Types<E>> {
+    pub(crate) fn into_raft<E: Env>(self, leader: u64) -> openraft::raft::VoteRequest<Types<E>> {
         let term = self.vote.term.checked_sub(1).filter(|_| self.is_transfer);
         openraft::raft::VoteRequest {
             vote: self.vote.into(),
@@ -199,7 +199,7 @@ impl VoteRequest {
 }
 
 impl VoteResponse {
-    pub fn new<E: Env>(response: &openraft::raft::VoteResponse<Types<E>>) -> Self {
+    pub(crate) fn new<E: Env>(response: &openraft::raft::VoteResponse<Types<E>>) -> Self {
         Self {
             vote: response.vote.into(),
             is_granted: response.vote_granted,
@@ -207,13 +207,13 @@ impl VoteResponse {
         }
     }
 
-    pub fn into_raft<E: Env>(self) -> openraft::raft::VoteResponse<Types<E>> {
+    pub(crate) fn into_raft<E: Env>(self) -> openraft::raft::VoteResponse<Types<E>> {
         openraft::raft::VoteResponse::new(types::Vote::from(self.vote), self.last.map(Into::into), self.is_granted)
     }
 }
 
 impl TransferRequest {
-    pub fn new<E: Env>(request: &TransferLeaderRequest<Types<E>>) -> Self {
+    pub(crate) fn new<E: Env>(request: &TransferLeaderRequest<Types<E>>) -> Self {
         Self {
             from: (*request.from_leader()).into(),
             to: *request.to_node_id(),
@@ -221,13 +221,13 @@ impl TransferRequest {
         }
     }
 
-    pub fn into_raft<E: Env>(self) -> TransferLeaderRequest<Types<E>> {
+    pub(crate) fn into_raft<E: Env>(self) -> TransferLeaderRequest<Types<E>> {
         TransferLeaderRequest::new(self.from.into(), self.to, self.last.map(Into::into))
     }
 }
 
 impl TransferResponse {
-    pub fn new<E: Env>(response: TransferLeaderResponse<Types<E>>) -> Self {
+    pub(crate) fn new<E: Env>(response: TransferLeaderResponse<Types<E>>) -> Self {
         Self(response.map_err(|error| match error {
             TransferLeaderError::VoteChanged { expected, actual } => {
                 TransferRejection::VoteChanged(expected.into(), actual.into())
@@ -238,7 +238,7 @@ impl TransferResponse {
         }))
     }
 
-    pub fn into_raft<E: Env>(self) -> TransferLeaderResponse<Types<E>> {
+    pub(crate) fn into_raft<E: Env>(self) -> TransferLeaderResponse<Types<E>> {
         self.0.map_err(|rejection| match rejection {
             TransferRejection::VoteChanged(expected, actual) => TransferLeaderError::VoteChanged {
                 expected: expected.into(),

@@ -1,6 +1,7 @@
 //! The digest of a state, and its encoding.
 
 use super::*;
+use crate::kv::checkpoint::{CHUNK_BYTES, CheckpointError};
 
 #[test]
 fn different_histories_have_different_digests() {

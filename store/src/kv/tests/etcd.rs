@@ -1,5 +1,7 @@
 //! Conversion of a state to an etcd database and back.
 
+use std::assert_matches;
+
 use super::*;
 use crate::kv::{Export, ExportInterrupted, ImportError, RaftMetadata};
 
@@ -128,5 +130,5 @@ fn empty_state_round_trips_through_etcd_database() {
 #[test]
 fn import_rejects_invalid_database() {
     let error = Kv::from_etcd(&b"not a database"[..]).expect_err("it is text");
-    assert!(matches!(error, ImportError::Database(_)), "{error}");
+    assert_matches!(error, ImportError::Database(_), "{error}");
 }

@@ -1,5 +1,7 @@
 //! Leases and their attached keys.
 
+use std::assert_matches;
+
 use tribunal_proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 
 use super::*;
@@ -7,10 +9,7 @@ use super::*;
 fn grant(kv: &mut Kv, id: i64) {
     let request = LeaseGrantRequest { id, ttl: 10 };
     let response = apply(kv, command::Request::LeaseGrant(request));
-    assert!(
-        matches!(response, command_reply::Response::LeaseGrant(_)),
-        "{response:?}"
-    );
+    assert_matches!(response, command_reply::Response::LeaseGrant(_));
 }
 
 fn put_leased(kv: &mut Kv, key: &str, lease: i64) {

@@ -1,5 +1,7 @@
 //! Conditions, and transactions with several changes.
 
+use std::assert_matches;
+
 use tribunal_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use tribunal_proto::etcdserverpb::{Compare, response_op};
 
@@ -312,10 +314,7 @@ fn identifies_read_only_transactions() {
 fn rejects_command_without_request() {
     let mut kv = filled();
     let reply = kv.apply(&Command::default());
-    assert!(
-        matches!(reply.response, Some(command_reply::Response::Error(_))),
-        "{reply:?}"
-    );
+    assert_matches!(reply.response, Some(command_reply::Response::Error(_)), "{reply:?}");
     assert_eq!(kv, filled());
 }
 
@@ -339,10 +338,10 @@ fn transaction_with_oversized_response_takes_effect() {
     let exceeds = txn(ANSWER_BYTES_MAX >> 20);
     assert_eq!(kv.measure(&fits), Ok(()));
     assert_eq!(kv.measure(&exceeds), Err(KvError::AnswerTooLarge));
-    assert!(matches!(
+    assert_matches!(
         apply(&mut kv, command::Request::Txn(fits)),
         command_reply::Response::Txn(_)
-    ));
+    );
     let answer = apply(&mut kv, command::Request::Txn(exceeds));
     assert_eq!(answer, command_reply::Response::Error(KvError::AnswerTooLarge.into()));
     let read = kv.range(&get("k", "")).expect("reads");

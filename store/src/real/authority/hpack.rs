@@ -46,7 +46,7 @@ pub(super) struct AuthorityEntries(u128);
 impl AuthorityEntries {
     /// Reads the next header block of a connection. Returns it with its invalid authorities replaced, or `None` if it has
     /// none or is malformed.
-    pub fn repair(&mut self, block: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn repair(&mut self, block: &[u8]) -> Option<Vec<u8>> {
         let mut repaired = Vec::new();
         let mut copied = 0;
         let mut at = 0;

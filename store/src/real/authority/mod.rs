@@ -77,7 +77,7 @@ enum ScanAction {
 }
 
 impl<T> AuthorityRepair<T> {
-    pub fn new(connection: T) -> Self {
+    pub(crate) fn new(connection: T) -> Self {
         Self {
             connection,
             scanner: Scanner::default(),
@@ -116,7 +116,7 @@ impl<T> AuthorityRepair<T> {
 impl<T: AsyncRead + Unpin> AuthorityRepair<T> {
     /// Waits until the client has sent more than the handshake of HTTP/2, or has closed the connection. Later reads return
     /// all of its bytes, even if this is canceled.
-    pub async fn read_ahead_to_request(&mut self) -> io::Result<()> {
+    pub(crate) async fn read_ahead_to_request(&mut self) -> io::Result<()> {
         while !self.scanner.has_request
             && self.scanner.phase != Phase::PassThrough
             && self.inspected.len() < READ_AHEAD_BYTES_MAX

@@ -1,5 +1,6 @@
 //! What each listener serves.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use axum::http::Request;
@@ -95,7 +96,7 @@ async fn check_listener(member: Member, port: u16, has_grpc: bool, has_gateway: 
             }
             let line = format!("POST /{}/{}", service.full_name(), method.name());
             let (status, _) = member.http(port, &line, "Content-Type: application/grpc\r\n", "").await;
-            assert!(matches!(status, 0 | 404), "{line} over HTTP/1 on {port}: {status}");
+            assert_matches!(status, 0 | 404, "{line} over HTTP/1 on {port}: {status}");
         }
     }
     assert_eq!(

@@ -13,7 +13,7 @@ use crate::api::CertificateName;
 use crate::real::listener::Socket;
 
 /// An accepted connection.
-pub enum Connection {
+pub(crate) enum Connection {
     /// A connection without encryption.
     Plain(Socket),
     /// A TLS connection after its handshake.
@@ -22,7 +22,7 @@ pub enum Connection {
 
 impl Connection {
     /// Waits for the next byte, and returns it without consuming it. Returns `None` at the end of the stream.
-    pub async fn peek(&mut self) -> io::Result<Option<u8>> {
+    pub(crate) async fn peek(&mut self) -> io::Result<Option<u8>> {
         match self {
             Self::Plain(socket) => socket.peek().await,
             Self::Secure(stream) => Ok(stream.fill_buf().await?.first().copied()),

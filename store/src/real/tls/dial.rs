@@ -33,7 +33,7 @@ impl TlsDialer {
     ///
     /// # Errors
     /// A file is missing or unusable; no authority is given.
-    pub fn open(files: &TlsFiles, policy: TlsPolicy) -> Result<Self, TlsError> {
+    pub(crate) fn open(files: &TlsFiles, policy: TlsPolicy) -> Result<Self, TlsError> {
         let own = cert_and_key_paths(Side::Peer, files)?;
         let authorities = files.trusted_ca_file.clone();
         // As in etcd: self-signed certificates protect against eavesdroppers, not against active attackers.
@@ -62,7 +62,7 @@ impl TlsDialer {
     ///
     /// # Errors
     /// The member cannot be reached, or either side refuses the certificate of the other.
-    pub async fn connect(&self, url: &str) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
+    pub(crate) async fn connect(&self, url: &str) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
         let invalid = || {
             io::Error::new(
                 io::ErrorKind::InvalidInput,
@@ -81,7 +81,7 @@ impl TlsDialer {
     }
 
     /// Logs why a connection to a member failed, if TLS is the reason.
-    pub fn log_tls_failure(&self, url: &str, error: &(dyn std::error::Error + 'static)) {
+    pub(crate) fn log_tls_failure(&self, url: &str, error: &(dyn std::error::Error + 'static)) {
         self.refusals.log_outgoing_failure(url, error);
     }
 }

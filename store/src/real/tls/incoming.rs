@@ -2,7 +2,6 @@
 //!
 //! Handshakes run concurrently, so that a silent client delays no one.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -33,7 +32,7 @@ pub(in crate::real) fn accept_connections(
     listener: Listener,
     side: Side,
     acceptor: Option<Acceptor>,
-) -> impl Stream<Item = Result<Connection, Infallible>> + Send {
+) -> impl Stream<Item = Result<Connection, !>> + Send {
     let refusals = RejectionLog::new(side);
     let state = (listener, acceptor, refusals, FuturesUnordered::new());
     stream::unfold(state, |(mut listener, acceptor, refusals, mut handshakes)| async move {

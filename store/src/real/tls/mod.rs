@@ -29,9 +29,9 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use name::host_of;
 use reload::{Material, Reloadable, Sources};
 
-pub use connection::Connection;
-pub use dial::TlsDialer;
-pub use files::TlsError;
+pub(crate) use connection::Connection;
+pub(crate) use dial::TlsDialer;
+pub(crate) use files::TlsError;
 pub(super) use incoming::accept_connections;
 pub use limits::{TlsLimits, TlsPolicy};
 
@@ -64,7 +64,7 @@ impl TlsFiles {
 
 /// The connections that certificates are for: those of clients or those of members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub(crate) enum Side {
     /// Connections of clients.
     Client,
     /// Connections between members.
@@ -83,7 +83,7 @@ impl Side {
 
 /// The TLS configuration of a listener.
 #[derive(Clone)]
-pub struct Acceptor {
+pub(crate) struct Acceptor {
     config: Arc<Reloadable<rustls::ServerConfig>>,
     limits: Arc<TlsLimits>,
     /// True if a certificate must name the address that its connection comes from.
@@ -98,7 +98,7 @@ impl Acceptor {
     ///
     /// # Errors
     /// A file is missing or unusable.
-    pub fn open(
+    pub(crate) fn open(
         side: Side,
         files: &TlsFiles,
         policy: TlsPolicy,

@@ -34,7 +34,7 @@ pub(super) struct RejectionLog {
 }
 
 impl RejectionLog {
-    pub fn new(side: Side) -> Self {
+    pub(crate) fn new(side: Side) -> Self {
         Self {
             side,
             logged: Mutex::default(),
@@ -42,7 +42,7 @@ impl RejectionLog {
     }
 
     /// Logs a connection that failed in its handshake. One that sends nothing at all is a probe, and is not logged.
-    pub fn log_incoming_failure(&self, from: SocketAddr, error: &io::Error) {
+    pub(crate) fn log_incoming_failure(&self, from: SocketAddr, error: &io::Error) {
         if error.kind() == io::ErrorKind::UnexpectedEof || error.kind() == io::ErrorKind::ConnectionReset {
             return;
         }
@@ -57,7 +57,7 @@ impl RejectionLog {
     }
 
     /// Logs a failed connection to a member, if TLS is the reason.
-    pub fn log_outgoing_failure(&self, url: &str, error: &(dyn std::error::Error + 'static)) {
+    pub(crate) fn log_outgoing_failure(&self, url: &str, error: &(dyn std::error::Error + 'static)) {
         if let Some(why) = find_tls_error(error).map(|cause| describe_tls_error(cause, self.side))
             && self.should_log(url.to_owned(), &why)
         {

@@ -57,7 +57,7 @@ struct Loaded<T> {
 type FileVersion = (i64, i64, u64, u64);
 
 impl<T> Reloadable<T> {
-    pub fn new(
+    pub(crate) fn new(
         sources: Sources,
         build: impl Fn(&Material) -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
@@ -78,7 +78,7 @@ impl<T> Reloadable<T> {
 
     /// Returns the configuration for the next connection. The files are checked on each call, which costs a
     /// microsecond, little compared with the cryptography of a connection.
-    pub fn get(&self) -> Result<Arc<T>, TlsError> {
+    pub(crate) fn get(&self) -> Result<Arc<T>, TlsError> {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         let versions = self.sources.versions();
         if versions == loaded.versions {
@@ -149,7 +149,7 @@ impl Sources {
 
 impl Material {
     /// Completes a configuration with the member's certificate and key, if it has them.
-    pub fn with_certificate<T>(
+    pub(crate) fn with_certificate<T>(
         &self,
         complete: impl FnOnce(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) -> Result<T, Error>,
     ) -> Result<Option<T>, TlsError> {
@@ -161,7 +161,7 @@ impl Material {
     }
 
     /// Returns the verifier of the other side's certificate, if there are authorities.
-    pub fn verifier<V: ?Sized>(
+    pub(crate) fn verifier<V: ?Sized>(
         &self,
         build: impl FnOnce(Arc<RootCertStore>) -> Result<Arc<V>, VerifierBuilderError>,
     ) -> Result<Option<CaAcceptingVerifier<V>>, TlsError> {

@@ -23,13 +23,13 @@ pub(super) struct Revocations(BTreeMap<String, BTreeSet<BigUint>>);
 
 impl Revocations {
     /// Reads all lists in a file.
-    pub fn read(path: &Path) -> Result<Self, TlsError> {
+    pub(crate) fn read(path: &Path) -> Result<Self, TlsError> {
         let why = "it must hold only complete certificate revocation lists, in PEM or DER; replace it";
         Self::parse(&files::read(path)?).ok_or_else(|| files::unusable_file_error(path, &why))
     }
 
     /// Parses one or more lists. PEM libraries skip whatever they do not recognize, which could be a list.
-    pub fn parse(mut rest: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(mut rest: &[u8]) -> Option<Self> {
         let mut revocations = Self::default();
         while !rest.is_empty() {
             rest = if let Some(section) = rest.strip_prefix(b"-----BEGIN ") {
@@ -80,7 +80,7 @@ impl Revocations {
     }
 
     /// Rejects a certificate if it is revoked, or if any that came with it is.
-    pub fn check(&self, shown: &CertificateDer<'_>, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
+    pub(crate) fn check(&self, shown: &CertificateDer<'_>, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
         if self.0.is_empty() {
             return Ok(());
         }
@@ -94,7 +94,7 @@ impl Revocations {
     }
 
     /// Returns the authorities that are neither revoked nor below a revoked one.
-    pub fn remaining(&self, authorities: &[CertificateDer<'static>]) -> Vec<CertificateDer<'static>> {
+    pub(crate) fn remaining(&self, authorities: &[CertificateDer<'static>]) -> Vec<CertificateDer<'static>> {
         if self.0.is_empty() {
             return authorities.to_vec();
         }

@@ -62,7 +62,7 @@ impl WatchedRanges {
     }
 
     /// Adds a stream, which watches nothing yet.
-    pub fn subscribe<C: Consensus>(&self, consensus: &C) -> Subscription {
+    pub(crate) fn subscribe<C: Consensus>(&self, consensus: &C) -> Subscription {
         let newest = consensus.with_state(|kv| kv.revision().0);
         let (number, is_followed) = {
             let mut state = self.state();
@@ -157,20 +157,20 @@ impl State {
 
 impl Subscription {
     /// Starts to wake the stream for the keys of a watch.
-    pub fn add(&mut self, id: i64, key: &Bytes, range_end: &Bytes) {
+    pub(crate) fn add(&mut self, id: i64, key: &Bytes, range_end: &Bytes) {
         self.interests.state().watches.insert(key, range_end, (self.number, id));
         self.watched.insert(id, key.clone());
     }
 
     /// Stops waking the stream for the keys of a watch.
-    pub fn remove(&mut self, id: i64) {
+    pub(crate) fn remove(&mut self, id: i64) {
         if let Some(key) = self.watched.remove(&id) {
             self.interests.state().watches.remove(&key, (self.number, id));
         }
     }
 
     /// Returns the changes since the stream last asked.
-    pub fn take_pending_changes(&self) -> PendingChanges {
+    pub(crate) fn take_pending_changes(&self) -> PendingChanges {
         let mut state = self.interests.state();
         let changed = state.streams.get_mut(&self.number);
         PendingChanges {
@@ -180,7 +180,7 @@ impl Subscription {
     }
 
     /// Waits for a change that concerns the stream.
-    pub fn wait_for_change(&self) -> impl Future<Output = ()> + Send + use<'_> {
+    pub(crate) fn wait_for_change(&self) -> impl Future<Output = ()> + Send + use<'_> {
         poll_fn(|context| {
             let mut state = self.interests.state();
             match state.streams.get_mut(&self.number) {

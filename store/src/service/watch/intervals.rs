@@ -57,7 +57,7 @@ impl<T> Default for IntervalTree<T> {
 
 impl<T: Copy + Ord> IntervalTree<T> {
     /// Adds the range that `key` and `range_end` select in a request.
-    pub fn insert(&mut self, key: &Bytes, range_end: &Bytes, id: T) {
+    pub(crate) fn insert(&mut self, key: &Bytes, range_end: &Bytes, id: T) {
         let end = match KeyRange::new(key, range_end) {
             KeyRange::One(key) => RangeEnd::Before([key, &[0]].concat().into()),
             KeyRange::From(_) => RangeEnd::Unbounded,
@@ -78,12 +78,12 @@ impl<T: Copy + Ord> IntervalTree<T> {
     }
 
     /// Removes the range with this first key and id, if there is one.
-    pub fn remove(&mut self, key: &Bytes, id: T) {
+    pub(crate) fn remove(&mut self, key: &Bytes, id: T) {
         remove(&mut self.root, (key, id));
     }
 
     /// Calls `found` for each range that contains `key`. Returns the number of ranges that it examined.
-    pub fn for_each_containing(&self, key: &[u8], mut found: impl FnMut(T)) -> usize {
+    pub(crate) fn for_each_containing(&self, key: &[u8], mut found: impl FnMut(T)) -> usize {
         for_each_containing(&self.root, key, &mut found)
     }
 }

@@ -28,13 +28,11 @@ impl<H: AdminApi> Operator<H> {
     }
 
     /// Like [`start_maintenance`](Self::start_maintenance), without retries.
-    #[doc(hidden)]
     pub fn try_maintenance_once(self: &Arc<Self>, fault: &Fault, nodes: &[NodeId]) -> PendingEffect {
         self.spawn_maintenance(fault, nodes, 1)
     }
 
     /// Tries to add an entry of about this size to the log. It changes no key and no revision, so no client can notice it.
-    #[doc(hidden)]
     pub fn pad_log(self: &Arc<Self>, leader: NodeId, bytes: usize) {
         let Some(member) = self.admin().membership().members().get(&leader).copied() else {
             return;

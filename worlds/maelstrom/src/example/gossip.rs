@@ -9,7 +9,7 @@ use super::{Node, NodeProgram, not_supported};
 /// A node that keeps a list of the numbers that were added through each node, and sends its own list to the others until
 /// they acknowledge it. The buggy variant never sends it.
 #[derive(Default)]
-pub struct GossipNode {
+pub(crate) struct GossipNode {
     is_wrong: bool,
     /// The field with the number in a request.
     number: &'static str,
@@ -21,7 +21,7 @@ pub struct GossipNode {
 }
 
 impl GossipNode {
-    pub fn new(number: &'static str, result: &'static str, is_wrong: bool) -> Self {
+    pub(crate) fn new(number: &'static str, result: &'static str, is_wrong: bool) -> Self {
         Self {
             is_wrong,
             number,

@@ -53,12 +53,12 @@ fn update<T>(
 }
 
 /// Passes a request on to a key-value store. The buggy variant uses a store that may return old values.
-pub fn handle_register(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
+pub(crate) fn handle_register(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
     node.call_service(if is_wrong { "seq-kv" } else { "lin-kv" }, request.clone())
 }
 
 /// Runs a transaction over lists and registers, all of which are stored as one value.
-pub fn handle_transaction(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
+pub(crate) fn handle_transaction(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
     let steps = request.get("txn").and_then(Value::as_array).ok_or_else(not_supported)?;
     let done = update(node, "database", is_wrong, |database| {
         let done: Option<Vec<Value>> = steps.iter().map(|step| apply_step(database, step)).collect();
@@ -89,7 +89,7 @@ fn append_element(list: &mut Value, element: &Value) -> usize {
 }
 
 /// Serves logs. Each is a list in which the index of a message is its offset.
-pub fn handle_log(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
+pub(crate) fn handle_log(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
     let offsets = request.get("offsets").and_then(Value::as_object).into_iter().flatten();
     let mut found = Map::new();
     match request.kind() {

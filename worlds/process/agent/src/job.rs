@@ -45,7 +45,6 @@ impl Job {
     }
 
     /// Makes the working directory read-only, except for the directories of the log and the data.
-    #[doc(hidden)]
     #[must_use]
     pub fn read_only_directory(mut self) -> Self {
         self.has_read_only_directory = true;
@@ -113,7 +112,6 @@ impl Job {
     }
 
     /// Sets the rest of the settings for the job's image.
-    #[doc(hidden)]
     #[must_use]
     pub fn image_options(mut self, options: ImageOptions) -> Self {
         self.image_options = options;
@@ -121,7 +119,6 @@ impl Job {
     }
 
     /// Runs the program in another directory than the job's own, which stays reachable. The path is as the program sees it.
-    #[doc(hidden)]
     #[must_use]
     pub fn working_directory(mut self, directory: PathBuf) -> Self {
         self.image_options.working_directory = Some(directory.into());
@@ -129,7 +126,6 @@ impl Job {
     }
 
     /// Replaces the program and its arguments.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_words(mut self, words: Vec<OsString>) -> Self {
         self.words = words;

@@ -65,9 +65,7 @@ pub use keeper::{CANNOT_EXECUTE, NOT_FOUND, keep};
 pub use listeners::{Listener, ListenerScanner, SocketOwner};
 pub use mirror::{Changes, Mirror};
 pub use process::{Process, ProcessState, ThreadTimes};
-#[doc(hidden)]
 pub use root::ImageOptions;
-pub use sandbox::NAMESPACES_VARIABLE;
 pub use serve::serve_embedded;
 pub use tree::{Shape, Tree};
 pub use vdso::{IS_POSSIBLE as CAN_SKEW_CLOCKS, Skew};

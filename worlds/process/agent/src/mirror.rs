@@ -87,17 +87,6 @@ impl Mirror {
         }
         Ok(())
     }
-
-    #[doc(hidden)]
-    pub fn changes(&mut self) -> Changes {
-        self.read_changes().unwrap_or_default()
-    }
-
-    #[doc(hidden)]
-    pub fn apply(&mut self, changes: Changes) {
-        // The released signature cannot return the error.
-        let _ = self.write_changes(changes);
-    }
 }
 
 fn none_if_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
@@ -126,15 +115,19 @@ mod tests {
         });
         fs::write(here.join("sync"), "1").expect("written");
         fs::write(here.join("faults.new"), "half").expect("written");
-        far.apply(near.changes());
+        far.write_changes(near.read_changes().unwrap()).unwrap();
         assert_eq!(fs::read_dir(&there).expect("listed").count(), 1);
-        assert_eq!((near.changes(), far.changes()), (vec![], vec![]));
+        assert_eq!(
+            (near.read_changes().unwrap(), far.read_changes().unwrap()),
+            (vec![], vec![])
+        );
 
         fs::remove_file(there.join("sync")).expect("it arrived");
-        near.apply(far.changes());
+        near.write_changes(far.read_changes().unwrap()).unwrap();
         assert!(!here.join("sync").exists());
 
-        near.apply(vec![("../outside".to_owned(), Some(Vec::new()))]);
+        near.write_changes(vec![("../outside".to_owned(), Some(Vec::new()))])
+            .unwrap();
         assert!(!top.path().join("outside").exists());
     }
 

@@ -180,13 +180,7 @@ impl Process {
 
 /// Returns the inodes of the sockets of the process or thread with this directory in `/proc`.
 pub(crate) fn open_sockets(directory: &Path) -> io::Result<BTreeSet<u64>> {
-    let inode = |link: &Path| {
-        link.to_str()?
-            .strip_prefix("socket:[")?
-            .strip_suffix(']')?
-            .parse::<u64>()
-            .ok()
-    };
+    let inode = |link: &Path| link.to_str()?.strip_circumfix("socket:[", ']')?.parse::<u64>().ok();
     let mut inodes = BTreeSet::new();
     for descriptor in fs::read_dir(directory.join("fd"))?.flatten() {
         match fs::read_link(descriptor.path()) {

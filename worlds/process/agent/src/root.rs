@@ -151,7 +151,7 @@ fn volumes<'a>(image: &Path, job: &'a Job) -> impl Iterator<Item = (&'a Path, Pa
 }
 
 fn strip_root(path: &Path) -> &Path {
-    path.strip_prefix("/").unwrap_or(path)
+    path.trim_prefix("/")
 }
 
 /// Copies a directory of the image, with its owners and modes.

@@ -20,7 +20,7 @@ use crate::user::UidGid;
 use crate::{agent_subcommand, mounts, with_context};
 
 /// The environment variable that turns the namespaces of nodes off, if it is `off`.
-pub const NAMESPACES_VARIABLE: &str = "TRIBUNAL_NAMESPACES";
+pub(crate) const NAMESPACES_VARIABLE: &str = "TRIBUNAL_NAMESPACES";
 
 /// The environment variable with the paths that a new `/dev/shm` must not hide.
 const NEEDED_VARIABLE: &str = "TRIBUNAL_AGENT_PATHS";
@@ -133,7 +133,7 @@ fn create_namespaces(needed: &[PathBuf]) -> io::Result<Child> {
         output.read_to_end(&mut failure)?;
     }
     init.wait()?;
-    Err(io::Error::other(String::from_utf8_lossy(&failure).into_owned()))
+    Err(io::Error::other(String::from_utf8_lossy_owned(failure)))
 }
 
 /// Runs process 1. It prints an empty line when the namespaces are ready, or else the reason.

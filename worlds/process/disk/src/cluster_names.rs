@@ -117,7 +117,6 @@ impl Control {
     ///
     /// # Errors
     /// If the file cannot be written.
-    #[doc(hidden)]
     pub fn set_cluster_names(&self, names: &ClusterNames) -> io::Result<()> {
         self.write(CLUSTER_NAMES, names)
     }

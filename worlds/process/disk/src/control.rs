@@ -157,7 +157,6 @@ impl Control {
     }
 
     /// Returns the changes that [`Control::power_failure`] describes.
-    #[doc(hidden)]
     pub fn discarded_changes(&self) -> DiscardedChanges {
         // They only add detail to a finding.
         self.read(DISCARDED).unwrap_or_default()

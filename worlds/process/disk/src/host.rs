@@ -90,7 +90,7 @@ fn device_remedy() -> &'static str {
 /// A volatile disk that threads of this process serve. Dropping it does not unmount it: it ends with the process, and
 /// its unsynced writes are then lost.
 #[derive(Debug)]
-pub struct Mounted(Disk);
+pub(crate) struct Mounted(Disk);
 
 impl Mounted {
     /// Mounts a disk over the directory `data`, in the mount namespace of the caller. Every user may enter it as far as
@@ -98,7 +98,7 @@ impl Mounted {
     ///
     /// # Errors
     /// Returns an error if the file system cannot be mounted.
-    pub fn new(data: &Path, control: Control) -> Result<Self, DiskError> {
+    pub(crate) fn new(data: &Path, control: Control) -> Result<Self, DiskError> {
         let unmounted = |source| DiskError::Mount {
             folder: data.to_owned(),
             source,
@@ -127,7 +127,7 @@ impl Mounted {
         }
         let served = disk.clone();
         thread::spawn(move || {
-            for round in 1_u64.. {
+            for round in 1..=u64::MAX {
                 thread::sleep(REQUEST_INTERVAL);
                 if let Err(error) = served.tick(round % WRITEBACK_PERIOD == 0) {
                     exit_on_disk_failure(format_args!("cannot write old changes back: {error}"));
@@ -147,7 +147,7 @@ impl Mounted {
     ///
     /// # Errors
     /// Returns an error if the underlying directory cannot be written.
-    pub fn sync_all(&self) -> io::Result<()> {
+    pub(crate) fn sync_all(&self) -> io::Result<()> {
         self.0.sync_all()
     }
 }

@@ -1,6 +1,6 @@
 //! A file system that loses unsynced data when its program is killed, for programs of any kind.
 //!
-//! [`Mounted`] covers a data directory with a file system in user space (FUSE), and [`run`] does so for one program in
+//! `Mounted` covers a data directory with a file system in user space (FUSE), and [`run`] does so for one program in
 //! a mount namespace of its own. Writes stay in the memory of the serving process until they are synced to the
 //! underlying directory. Killing the program also kills that process, so unsynced data is lost, as after a power
 //! failure. A program that exits on its own loses nothing, because its machine keeps running.
@@ -40,13 +40,11 @@ mod state;
 mod sync_gate;
 mod traps;
 
-#[doc(hidden)]
-#[doc(hidden)]
 pub use self::control::DiscardedChanges;
 pub use cluster_names::ClusterNames;
 pub use control::Control;
 pub use faults::{Counts, Faults};
-pub use host::{DiskError, Mounted, run};
+pub use host::{DiskError, run};
 pub use kinds::FileKinds;
 pub use recording::{FileOperation, RecordingSettings, monotonic_ns};
 pub use sync_gate::{DiskProgress, SyncActivity, SyncGate};

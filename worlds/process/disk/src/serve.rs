@@ -465,7 +465,7 @@ impl Filesystem for Disk {
         mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        reply_empty(reply, self.lock().allocate(number, offset, length, mode.bits() as i32));
+        reply_empty(reply, self.lock().allocate(number, offset, length, mode.bits()));
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {

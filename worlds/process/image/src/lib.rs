@@ -101,15 +101,7 @@ impl Image {
         std::env::split_paths(path.unwrap_or_default().1).any(|directory| exists(&directory.join(program)))
     }
 
-    /// Returns the id of a user of the image, or of the image's own `USER` if `user` is `None`.
-    ///
-    /// # Errors
-    /// Returns an error if the image has no such user.
-    pub fn user_id(&self, user: Option<&str>) -> io::Result<u32> {
-        self.user(user).map(|user| user.id)
-    }
-
-    /// Like [`Image::user_id`], with the groups and the home directory. `user` may have the form `USER:GROUP`.
+    /// Returns a user of the image, or the image's own `USER` if `user` is `None`. `user` may have the form `USER:GROUP`.
     ///
     /// # Errors
     /// Returns an error if the image has no such user or group.
@@ -117,7 +109,7 @@ impl Image {
         // An image with only numeric users needs neither file.
         let [passwd, groups] = ["/etc/passwd", "/etc/group"].map(|path| {
             let file = layer::resolve_in_root(&self.root(), Path::new(path)).and_then(File::open);
-            String::from_utf8_lossy(&file.and_then(read_bounded).unwrap_or_default()).into_owned()
+            String::from_utf8_lossy_owned(file.and_then(read_bounded).unwrap_or_default())
         });
         let own = self.config.defaults().and_then(|defaults| defaults.user.as_deref());
         user::resolve(user.or(own).unwrap_or_default(), &passwd, &groups)

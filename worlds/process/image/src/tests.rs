@@ -185,9 +185,9 @@ fn oci_layout_selects_image_for_host_architecture() {
     for (program, exists) in [("db", true), ("/opt/bin/db", true), ("sh", false), ("./db", false)] {
         assert_eq!(image.has_program(program.as_ref()), exists, "{program}");
     }
-    assert_eq!(image.user_id(None).unwrap(), 999);
-    assert_eq!(image.user_id(Some("70")).unwrap(), 70);
-    assert!(image.user_id(Some("joe")).is_err());
+    assert_eq!(image.user(None).unwrap().id, 999);
+    assert_eq!(image.user(Some("70")).unwrap().id, 70);
+    assert!(image.user(Some("joe")).is_err());
     assert_eq!(image.command(&[]), ["start", "db"]);
     assert_eq!(image.command(&["-v".into()]), ["start", "-v"]);
     assert_eq!(Vec::from_iter(image.volumes()), [Path::new("/usr/data")]);

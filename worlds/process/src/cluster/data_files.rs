@@ -30,7 +30,6 @@ impl Cluster {
     }
 
     /// Returns the nodes that have certainly created no file in their data directories.
-    #[doc(hidden)]
     pub fn nodes_without_files(&self) -> Vec<NodeId> {
         let Some(file) = self.system_file_if_local() else {
             return Vec::new();
@@ -46,7 +45,6 @@ impl Cluster {
     }
 
     /// Returns the files outside their own directories that nodes have open for writing.
-    #[doc(hidden)]
     pub fn files_outside_data(&self) -> BTreeSet<PathBuf> {
         let inherited = files_open_for_writing(std::process::id());
         let mut files = BTreeSet::new();

@@ -50,26 +50,21 @@ use crate::hosts::network::{ClientPartitions, Dialer};
 use crate::hosts::{host, open_deployment};
 use crate::lifecycle::commands::CommandRunner;
 use crate::lifecycle::launcher::Launcher;
-pub use crate::lifecycle::node::UnexpectedExit;
-#[doc(hidden)]
+pub(crate) use crate::lifecycle::node::UnexpectedExit;
 pub use crate::lifecycle::power::PowerLoss;
 use crate::lifecycle::supervisor::Supervisor;
 use crate::observation::monitor::{self, Monitor};
 use crate::observation::probes::ProbeRunner;
-pub use crate::observation::status::NodeStatus;
 use crate::support::children::Spawner;
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;
 pub use crate::support::log_tail::log_tail;
-#[doc(hidden)]
 pub use crate::support::status_fields::LeaderAnswer;
 pub use crate::system::config::ClusterConfig;
 pub use crate::system::layout::ASSERTIONS_PREFIX;
 use crate::system::layout::Layout;
 use crate::system::{DiskMode, System};
-#[doc(hidden)]
 pub use tribunal_agent::ThreadTimes;
-#[doc(hidden)]
 pub use tribunal_history::crash::{exception_at, stack_trace};
 
 /// Time for nodes to exit on SIGTERM. etcd hands over its leadership within a second or two.
@@ -206,14 +201,12 @@ impl Cluster {
     }
 
     /// Returns the requests of a declared client since the last call, each with its response and the rule that matched.
-    #[doc(hidden)]
     pub fn take_transcript(&self) -> Vec<String> {
         let declared = self.target.monitor.probes.clients.declared.as_ref();
         declared.map(|client| client.take_transcript()).unwrap_or_default()
     }
 
     /// Removes the passwords in the system's options from a text.
-    #[doc(hidden)]
     pub fn hide_secrets(&self, text: &str) -> String {
         self.layout
             .system_file()
@@ -221,14 +214,12 @@ impl Cluster {
     }
 
     /// Runs the system file's `leader` on one node.
-    #[doc(hidden)]
     pub async fn ask_for_leader(&self, file: &crate::system::file::SystemFile, node: NodeId) -> LeaderAnswer {
         let answer = self.target.monitor.probes.ask_for_leader(file, node).await;
         answer.unwrap_or_else(|error| LeaderAnswer::Unknown(error.to_string()))
     }
 
     /// Runs the system file's `status` on one node. The error is human-readable.
-    #[doc(hidden)]
     pub async fn ask_for_status(&self, file: &crate::system::file::SystemFile, node: NodeId) -> Result<Status, String> {
         let status = self.target.monitor.fetch_status(file, node).await;
         status.map_err(|error| error.to_string())
@@ -240,7 +231,7 @@ impl Cluster {
     }
 
     /// Returns client `number` of a node, if the system's clients are processes.
-    pub fn message_client(&self, node: NodeId, number: u32) -> Option<MessageClient> {
+    pub(crate) fn message_client(&self, node: NodeId, number: u32) -> Option<MessageClient> {
         self.target.monitor.probes.clients.workload_client(node, number)
     }
 
@@ -291,7 +282,7 @@ impl Cluster {
 
     /// Returns the total time that each thread of the nodes has waited for a CPU, by node and thread id. It covers the
     /// nodes that run on this machine.
-    pub fn cpu_waits(&self) -> BTreeMap<(NodeId, u32), Duration> {
+    pub(crate) fn cpu_waits(&self) -> BTreeMap<(NodeId, u32), Duration> {
         let threads = self.thread_times().into_iter();
         threads.map(|(thread, times)| (thread, times.waited)).collect()
     }
@@ -303,31 +294,26 @@ impl Cluster {
     }
 
     /// Like [`Cluster::unexpected_exits`], each with the cause that its output names.
-    #[doc(hidden)]
     pub fn crashes(&self) -> Vec<NodeExit> {
         self.target.supervisor.lock_and_reap().crashes.clone()
     }
 
     /// Returns what each power failure has discarded.
-    #[doc(hidden)]
     pub fn power_losses(&self) -> Vec<PowerLoss> {
         self.target.supervisor.lock().power_losses.clone()
     }
 
     /// Like [`Cluster::cpu_waits`], with the time that each thread has run, and where it may.
-    #[doc(hidden)]
     pub fn thread_times(&self) -> BTreeMap<(NodeId, u32), ThreadTimes> {
         self.target.supervisor.thread_times()
     }
 
     /// Describes a path between two nodes that avoids the proxies, and its remedy. It blocks while it reads their sockets.
-    #[doc(hidden)]
     pub fn find_proxy_bypass(&self) -> Option<String> {
         self.target.supervisor.network.find_proxy_bypass()
     }
 
     /// Describes the first exit that followed a call which the simulated disk lacks. It is not the system's fault.
-    #[doc(hidden)]
     pub fn exit_caused_by_disk(&self) -> Option<String> {
         self.target.supervisor.lock_and_reap().exit_caused_by_disk.clone()
     }
@@ -339,7 +325,6 @@ impl Cluster {
     }
 
     /// Waits until [`Cluster::lost_host`] has a failure.
-    #[doc(hidden)]
     pub async fn wait_for_failure(&self) {
         while !self.harness().has_failed() {
             tokio::time::sleep(monitor::POLL_INTERVAL).await;
@@ -347,7 +332,6 @@ impl Cluster {
     }
 
     /// Returns an etcd client of one node, which no fault cuts off.
-    #[doc(hidden)]
     pub fn etcd_client(&self, node: NodeId, operations: Arc<AtomicU64>) -> TonicClient {
         let url = format!("http://{}", self.target.endpoint(node));
         let client = TonicClient::new(node, &url, operations).expect("an address makes a URL");

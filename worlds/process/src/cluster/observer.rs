@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::{fs, io};
 
 pub use tribunal_disk::{Control, Held, Matcher, Trap};
-#[doc(hidden)]
 pub use tribunal_disk::{DiskProgress, SyncActivity, SyncGate};
 use tribunal_history::{Incarnation, NodeId};
 
@@ -38,7 +37,6 @@ pub fn keep_all_writes(run_dir: &Path, node: NodeId) -> io::Result<()> {
 
 impl Cluster {
     /// Returns the members that vote and hold data.
-    #[doc(hidden)]
     pub fn voters(&self) -> Vec<NodeId> {
         let details = &self.layout.details;
         let declared = |node| details.quorum.as_ref()?.is_voter(node, &details.roles);

@@ -29,7 +29,6 @@ use crate::system::{DiskMode, System};
 
 /// The cluster of a crash test. Nothing monitors or restarts its nodes.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct RecordedCluster(Cluster);
 
 impl RecordedCluster {

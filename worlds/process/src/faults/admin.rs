@@ -269,6 +269,8 @@ where
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -276,10 +278,7 @@ mod tests {
         let now = |others, present| removal_permit_by_quorum(NodeId(1), others, present) == RemovalPermit::Now;
         assert!(now(1, 1) && now(2, 2) && now(4, 3));
         assert!(!now(2, 1) && !now(4, 2) && !now(1, 0));
-        assert!(matches!(
-            removal_permit_by_quorum(NodeId(1), 0, 0),
-            RemovalPermit::Never(_)
-        ));
+        assert_matches!(removal_permit_by_quorum(NodeId(1), 0, 0), RemovalPermit::Never(_));
         let RemovalPermit::Later(why) = removal_permit_by_quorum(NodeId(3), 2, 1) else {
             panic!("one of two is no majority");
         };

@@ -253,7 +253,7 @@ fn damage_file(supervisor: &Supervisor, node: NodeId, fault: &Fault) -> Result<(
     }
     let original = supervisor.layout.backup_dir(node).join(format!("original-{number}"));
     let path = &files[rng.random_range(0..files.len())];
-    let name = path.strip_prefix(&data).unwrap_or(path).display();
+    let name = path.trim_prefix(&data).display();
     let done = match fault {
         Fault::Folder {
             effect: FolderEffect::Cut { percent, .. },

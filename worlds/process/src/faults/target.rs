@@ -85,7 +85,6 @@ impl ClusterTarget {
 
     /// Returns whether a fault acts on everything that happens from now on. That can be known before [`Target::effect`],
     /// which waits for traffic and looks for ways around the fault.
-    #[doc(hidden)]
     pub async fn onset(&mut self, fault: &Fault, nodes: &[NodeId]) -> Effect {
         let is_own = FaultCommands::for_fault(&self.supervisor.layout, fault).is_none();
         match fault {

@@ -182,15 +182,15 @@ impl CommandRunner {
             leaves_others: call.leaves_others,
             disk: None,
         };
-        let mut child = KillOnDrop(self.spawner.start_in(launch_from_argv(words, &call.log), options)?);
-        let (input, output) = child
-            .0
-            .take_pipes()
-            .ok_or_else(|| io::Error::other("it has no pipes"))?;
+        let child = self.spawner.start_in(launch_from_argv(words, &call.log), options)?;
+        let mut child = std::mem::DropGuard::new(child, |mut child| {
+            child.kill_and_reap();
+        });
+        let (input, output) = child.take_pipes().ok_or_else(|| io::Error::other("it has no pipes"))?;
         drop(input);
         let output = pipe::Receiver::from_owned_fd(output.into())?;
         let mut stdout = Vec::new();
-        let exited = read_to_end(&mut child.0, output, call.limits.output_max, &mut stdout);
+        let exited = read_to_end(&mut child, output, call.limits.output_max, &mut stdout);
         let ending = tokio::time::timeout(call.limits.within, exited).await.ok();
         Ok(CommandOutput { ending, stdout })
     }
@@ -290,13 +290,5 @@ async fn read_to_end(
         if status.is_none() && read.is_ok() {
             tokio::time::sleep(EXIT_POLL_INTERVAL).await;
         }
-    }
-}
-
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        self.0.kill_and_reap();
     }
 }

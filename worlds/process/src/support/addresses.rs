@@ -61,7 +61,7 @@ impl Addresses {
     ///
     /// # Errors
     /// Returns the errors of [`Addresses::claim`], and an error if one of these ports is taken.
-    pub fn claim_with_ports(nodes: u16, base_port: Option<u16>) -> Result<Self, WorldError> {
+    pub(crate) fn claim_with_ports(nodes: u16, base_port: Option<u16>) -> Result<Self, WorldError> {
         let mut addresses = Self::claim(nodes)?;
         if let Some(port) = base_port {
             if port.checked_add(2 * nodes).is_none() {
@@ -177,12 +177,12 @@ impl Addresses {
     }
 
     /// Returns the second peer address of a node, for systems that need two ports.
-    pub fn second_peer(&self, node: NodeId) -> SocketAddr {
+    pub(crate) fn second_peer(&self, node: NodeId) -> SocketAddr {
         self.peer_address_at_offset(node, 0, 2)
     }
 
     /// Returns the address of the link in front of [`Addresses::second_peer`].
-    pub fn second_link(&self, node: NodeId) -> SocketAddr {
+    pub(crate) fn second_link(&self, node: NodeId) -> SocketAddr {
         self.peer_address_at_offset(node, LINKS, 2)
     }
 
@@ -220,6 +220,8 @@ fn random_block() -> io::Result<[u8; 2]> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -258,7 +260,7 @@ mod tests {
     fn rejects_node_count_out_of_range() {
         for requested in [0, NODES_MAX + 1] {
             let error = Addresses::claim(requested).expect_err("refused");
-            assert!(matches!(error, WorldError::NodeCount { asked, .. } if asked == requested));
+            assert_matches!(error, WorldError::NodeCount { asked, .. } if asked == requested);
         }
     }
 }

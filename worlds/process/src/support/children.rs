@@ -224,7 +224,7 @@ impl Child {
 
     /// Returns our ends of its standard input and output, if it was started with pipes and they have not been taken
     /// yet.
-    pub fn take_pipes(&mut self) -> Option<(process::ChildStdin, process::ChildStdout)> {
+    pub(crate) fn take_pipes(&mut self) -> Option<(process::ChildStdin, process::ChildStdout)> {
         let (input, output) = self.0.take_pipes();
         input.zip(output)
     }

@@ -24,7 +24,7 @@ pub(crate) fn read_tail(log: &Path, size: u64) -> String {
         file.take(size).read_to_end(&mut bytes)?;
         Ok(bytes)
     };
-    String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
+    String::from_utf8_lossy_owned(read().unwrap_or_default())
 }
 
 /// Returns the size of a log; 0 if there is none.

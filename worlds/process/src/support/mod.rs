@@ -12,7 +12,6 @@ pub mod helper;
 pub(crate) mod log_tail;
 pub(crate) mod procfs;
 pub(crate) mod status_fields;
-#[doc(hidden)]
 pub mod supervisor;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -19,7 +19,6 @@ const NAMES_NO_NODE: [&str; 8] = ["", "false", "f", "null", "none", "0", "follow
 const DIGEST_BYTES_MAX: usize = 64;
 
 /// What one node says about the leader.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LeaderAnswer {
@@ -160,6 +159,8 @@ pub(crate) fn json_to_text(value: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use rand::seq::IndexedRandom as _;
     use rand::{RngExt as _, SeedableRng as _};
 
@@ -201,8 +202,8 @@ mod tests {
     #[test]
     fn response_that_is_no_status_is_an_error() {
         assert!(matches!(parse(r#"{"ok":true}"#), Err(FieldError::NoFields(_))));
-        assert!(matches!(parse("commit=4f2a"), Err(FieldError::NotANumber("commit", _))));
-        assert!(matches!(parse("leader=node7"), Err(FieldError::UnknownNode(_))));
+        assert_matches!(parse("commit=4f2a"), Err(FieldError::NotANumber("commit", _)));
+        assert_matches!(parse("leader=node7"), Err(FieldError::UnknownNode(_)));
     }
 
     #[test]

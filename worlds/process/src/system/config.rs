@@ -32,7 +32,7 @@ pub struct ClusterConfig {
     pub snapshots: Snapshots,
     /// Another version of the system, which nodes run during the fault `upgrade`.
     pub upgrade_to: Option<System>,
-    /// The client port of n1 on 127.0.0.1; see [`Addresses::claim_with_ports`](crate::Addresses::claim_with_ports).
+    /// The client port of n1 on 127.0.0.1; see `Addresses::claim_with_ports`.
     pub base_port: Option<u16>,
     /// True if nodes connect to each other directly, so that they cannot be isolated.
     pub bypass_links: bool,

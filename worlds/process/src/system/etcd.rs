@@ -96,5 +96,5 @@ fn version_output(binary: &Path) -> io::Result<String> {
     if let Some(stdout) = child.stdout.take() {
         stdout.take(1 << 16).read_to_end(&mut output)?;
     }
-    Ok(String::from_utf8_lossy(&output).into_owned())
+    Ok(String::from_utf8_lossy_owned(output))
 }

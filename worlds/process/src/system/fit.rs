@@ -42,7 +42,6 @@ pub enum FitError {
     NoEtcdApi,
 }
 
-#[doc(hidden)]
 impl System {
     /// Returns the number of nodes that a cluster has unless the user chooses one.
     pub fn default_size(&self) -> u16 {

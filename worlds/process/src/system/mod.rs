@@ -5,7 +5,6 @@ pub(crate) mod config;
 pub(crate) mod declared;
 mod etcd;
 pub mod file;
-#[doc(hidden)]
 pub mod fit;
 pub(crate) mod layout;
 pub(crate) mod network_mode;
@@ -236,7 +235,7 @@ impl System {
     ///
     /// # Errors
     /// Also returns an error if the roles need more nodes.
-    pub fn details_for(&self, nodes: u16) -> Result<file::Details, file::SystemFileError> {
+    pub(crate) fn details_for(&self, nodes: u16) -> Result<file::Details, file::SystemFileError> {
         let mut details = self.details()?;
         let resized = details.roles.resize(nodes);
         resized.map_err(|message| file::SystemFileError::at(self.program(), "", 0, message))?;
@@ -335,7 +334,7 @@ impl System {
 
     /// Returns patterns, within the data directory, for the files that may be damaged: those whose damage the system
     /// claims to detect.
-    pub fn files_to_damage(&self) -> Vec<String> {
+    pub(crate) fn files_to_damage(&self) -> Vec<String> {
         let own: &[&str] = match self {
             Self::Builtin(_) => &["wal/*", "snap/*"],
             // etcd's database has no checksums.
@@ -476,6 +475,7 @@ impl Arguments {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
@@ -571,25 +571,22 @@ mod tests {
         let at = |path: &Path| parse(&format!("etcd:{}", path.display()));
 
         for unknown in ["", "ectd", "etcd:", "builtin:x"] {
-            assert!(
-                matches!(parse(unknown), Err(WorldError::UnknownSystem(_))),
-                "{unknown:?}"
-            );
+            assert_matches!(parse(unknown), Err(WorldError::UnknownSystem(_)), "{unknown:?}");
         }
-        assert!(matches!(at(&file), Err(WorldError::ProgramMissing { .. })));
-        assert!(matches!(at(directory.path()), Err(WorldError::ProgramUnusable { .. })));
+        assert_matches!(at(&file), Err(WorldError::ProgramMissing { .. }));
+        assert_matches!(at(directory.path()), Err(WorldError::ProgramUnusable { .. }));
 
         std::fs::write(&file, "#!/bin/sh\necho hello\n").expect("written");
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).expect("permissions");
-        assert!(matches!(at(&file), Err(WorldError::ProgramUnusable { .. })));
+        assert_matches!(at(&file), Err(WorldError::ProgramUnusable { .. }));
 
-        assert!(matches!(at(Path::new("/bin/sh")), Err(WorldError::NotEtcd { .. })));
+        assert_matches!(at(Path::new("/bin/sh")), Err(WorldError::NotEtcd { .. }));
         // Without a slash it is a name to search for; the file that is found is checked like any other.
-        assert!(matches!(parse("etcd:sh"), Err(WorldError::NotEtcd { .. })));
-        assert!(matches!(
+        assert_matches!(parse("etcd:sh"), Err(WorldError::NotEtcd { .. }));
+        assert_matches!(
             parse("etcd:no-such-etcd"),
             Err(WorldError::ProgramMissing { place: "in PATH", .. })
-        ));
+        );
     }
 
     #[test]
@@ -600,14 +597,11 @@ mod tests {
         };
         assert_eq!(builtin.disk, DiskMode::Real);
         assert_eq!(builtin.defects, defects);
-        assert!(matches!(
-            System::parse("builtin", "floppy", &[]),
-            Err(WorldError::UnknownDisk(_))
-        ));
-        assert!(matches!(
+        assert_matches!(System::parse("builtin", "floppy", &[]), Err(WorldError::UnknownDisk(_)));
+        assert_matches!(
             System::parse("etcd", "volatile", &defects),
             Err(WorldError::NotOurs { .. })
-        ));
+        );
     }
 
     #[test]

@@ -154,9 +154,6 @@ const ZOOKEEPER_LOCAL: Shipped = Shipped {
     ..ZOOKEEPER
 };
 
-/// Seven of the systems that come with Tribunal. The length is part of its type, so use [`Shipped::ALL`].
-pub const SHIPPED: [Shipped; 7] = [KINE, NATS, NATS_SYNCED, REDIS, REDIS_WAIT, ZOOKEEPER, ZOOKEEPER_LOCAL];
-
 impl Shipped {
     /// All systems that come with Tribunal.
     pub const ALL: &[Self] = &[
@@ -222,7 +219,7 @@ impl Shipped {
     ///
     /// # Errors
     /// Returns an error if they cannot be written.
-    pub fn unpack(&self) -> Result<PathBuf, WorldError> {
+    pub(crate) fn unpack(&self) -> Result<PathBuf, WorldError> {
         let versions = Versions::of_user();
         let folder = versions.directory().ok_or_else(|| WorldError::ProgramUnusable {
             program: self.name.into(),

@@ -85,11 +85,6 @@ impl Switch {
         self.update_and_wake(|state| state.ports.insert(host, Arc::new(device)));
     }
 
-    /// Removes the device of a host. Packets for the host are dropped.
-    pub fn unplug(&self, host: Ipv4Addr) {
-        self.update_and_wake(|state| state.ports.remove(&host));
-    }
-
     /// Adds a rule for these links. It applies to every packet that is delivered after this call.
     pub fn add(&self, links: impl IntoIterator<Item = Link>, impairment: Impairment) -> RuleId {
         self.shared.lock().fabric.add_rule(links, impairment)

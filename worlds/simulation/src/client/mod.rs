@@ -46,7 +46,7 @@ pub struct SimClient {
 impl SimClient {
     /// Creates a client of `node`, not connected yet. `operations` counts the operations of the whole run, and `audit`
     /// is notified of writes that failed.
-    pub fn new(
+    pub(crate) fn new(
         env: SimEnv,
         node: NodeId,
         membership: Arc<Membership>,
@@ -189,7 +189,7 @@ impl Client for SimClient {
                 .await
                 .map(Response::DeleteRange),
             Call::Txn(request) => self.write(method::TXN, request, within).await.map(Response::Txn),
-            Call::Message(_) => Err(Failure::NotSent(
+            _ => Err(Failure::NotSent(
                 "the bundled store does not support the message protocol".to_owned(),
             )),
         };

@@ -2,7 +2,6 @@
 //! service.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
@@ -22,7 +21,7 @@ use super::{api_failure, decode_failure};
 use crate::wire;
 
 /// The name of the method that opens a watch stream.
-pub const WATCH: &str = "etcdserverpb.Watch/Watch";
+pub(crate) const WATCH: &str = "etcdserverpb.Watch/Watch";
 
 /// Interval of progress notifications on idle watches that request them: several while a client listens.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
@@ -67,7 +66,7 @@ pub async fn serve(service: WatchService<Node<SimEnv>>, mut stream: SimStream) {
     let waiting = Arc::clone(&arrived);
     let requests = stream::poll_fn(move |_| {
         let next = waiting.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
-        next.map_or(Poll::Pending, |request| Poll::Ready(Some(Ok::<_, Infallible>(request))))
+        next.map_or(Poll::Pending, |request| Poll::Ready(Some(Ok::<_, !>(request))))
     });
     let settings = WatchSettings {
         progress_period: PROGRESS_PERIOD,

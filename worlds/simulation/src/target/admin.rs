@@ -23,7 +23,7 @@ const MEMBERS_MIN: usize = 3;
 const MEMBERS_STREAM: u64 = 1 << 32;
 
 /// The operator's access to a simulated cluster.
-pub struct SimAdmin {
+pub(crate) struct SimAdmin {
     /// The simulator.
     pub(crate) simulator: Simulator,
     /// The environment of the harness.

@@ -25,7 +25,7 @@ use tribunal_simulation::{Crash, DiskCounters, DiskSettings, Host, LinkCounters,
 
 use super::audit::Audit;
 use super::lifecycle::{Lifecycle, Lifecycles};
-pub use admin::SimAdmin;
+pub(crate) use admin::SimAdmin;
 
 use links::LinkState;
 use members::may_lose_durable_data;

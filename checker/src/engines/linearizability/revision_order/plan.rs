@@ -22,7 +22,7 @@ struct RequiredOperation {
 }
 
 /// Returns the operation that fills each gap, as far as the guess goes.
-pub fn guess_gap_fillers(frame: &ForcedOrder<'_>, facts: &KeyObservations<'_>) -> Vec<Option<u32>> {
+pub(crate) fn guess_gap_fillers(frame: &ForcedOrder<'_>, facts: &KeyObservations<'_>) -> Vec<Option<u32>> {
     let mut demands = required_operations(frame, facts);
     demands.sort_by_key(|demand| std::cmp::Reverse(demand.from));
     let mut due: BTreeSet<(usize, u32)> = BTreeSet::new();

@@ -16,7 +16,7 @@ use super::{ForcedOrder, RejectedRequest};
 use crate::spec::etcd_kv::{EtcdKv, Op};
 
 /// The result of the search.
-pub enum GapSearchOutcome {
+pub(crate) enum GapSearchOutcome {
     /// The operation that fills each gap.
     Found(Vec<u32>),
     /// No choice explains the whole history.
@@ -32,7 +32,7 @@ pub enum GapSearchOutcome {
 
 /// The furthest point that no choice could explain.
 #[derive(Clone, Debug)]
-pub struct FurthestFailure {
+pub(crate) struct FurthestFailure {
     /// Position in the forced order.
     pub at: usize,
     /// The gap, entry or refusal that did not fit.
@@ -43,7 +43,7 @@ pub struct FurthestFailure {
 
 /// A gap, entry or refusal that does not fit.
 #[derive(Clone, Copy, Debug)]
-pub enum Mismatch {
+pub(crate) enum Mismatch {
     /// The revision of a gap that nothing can have filled.
     Gap(u64),
     /// An entry whose response does not fit.
@@ -54,7 +54,7 @@ pub enum Mismatch {
 
 /// Consecutive gaps whose fillers make no difference to any state after them.
 #[derive(Clone, Debug, Default)]
-pub struct IndependentGapGroup {
+pub(crate) struct IndependentGapGroup {
     pub gaps: Range<usize>,
     /// Refusals, by index, whose reason may depend on these fillers.
     pub refusals: BTreeSet<u32>,
@@ -72,7 +72,7 @@ const ISOLATED_STEPS: u64 = 200_000;
 /// The number of times that a request may be taken from another segment before it stays where it is.
 const TAKEN_MAX: u8 = 4;
 
-pub struct GapFillSearch<'a> {
+pub(crate) struct GapFillSearch<'a> {
     pub frame: &'a ForcedOrder<'a>,
     pub facts: &'a KeyObservations<'a>,
     pub refused: &'a [RejectedRequest<'a>],
@@ -96,7 +96,7 @@ pub struct GapFillSearch<'a> {
 }
 
 impl<'a> GapFillSearch<'a> {
-    pub fn new(
+    pub(crate) fn new(
         frame: &'a ForcedOrder<'a>,
         facts: &'a KeyObservations<'a>,
         planned: Vec<Option<u32>>,
@@ -142,7 +142,7 @@ impl<'a> GapFillSearch<'a> {
     }
 
     /// Searches every segment, then again those that lost a request, and those that concern a refusal without a reason.
-    pub fn run(mut self) -> GapSearchOutcome {
+    pub(crate) fn run(mut self) -> GapSearchOutcome {
         // The entries before the first gap depend on no choice.
         let mut start = GapGroupAttempt::new(&mut self, IndependentGapGroup::default(), EtcdKv::default());
         if start.replay_until_gap(0).is_err() {
@@ -198,7 +198,7 @@ impl<'a> GapFillSearch<'a> {
     }
 
     /// Returns the revision of a gap, or the highest number after the last gap.
-    pub fn gap_revision(&self, gap: usize) -> u64 {
+    pub(crate) fn gap_revision(&self, gap: usize) -> u64 {
         self.frame.gaps.get(gap).map_or(u64::MAX, |gap| gap.revision)
     }
 
@@ -292,7 +292,7 @@ impl<'a> GapFillSearch<'a> {
     }
 
     /// Reserves a request for a gap. If another gap loses it and gets no other one, returns the requests considered.
-    pub fn assign_filler(
+    pub(crate) fn assign_filler(
         &mut self,
         gap: usize,
         filler: u32,
@@ -316,7 +316,7 @@ impl<'a> GapFillSearch<'a> {
     }
 
     /// Reserves a request for a gap, if need be by giving another gap a new one. `seen` has the requests considered.
-    pub fn reserve_filler_for_gap(
+    pub(crate) fn reserve_filler_for_gap(
         &mut self,
         gap: usize,
         is_used: &dyn Fn(u32) -> bool,
@@ -361,7 +361,7 @@ impl<'a> GapFillSearch<'a> {
     }
 
     /// Returns true if a segment may take a request.
-    pub fn may_take_request(&self, filler: u32, segment: &IndependentGapGroup, takes: bool) -> bool {
+    pub(crate) fn may_take_request(&self, filler: u32, segment: &IndependentGapGroup, takes: bool) -> bool {
         match self.kept[filler as usize] {
             Some(need) => segment.gaps.contains(&self.needs[need].gap),
             None => self.fills[filler as usize].is_none() || takes && self.taken[filler as usize] < TAKEN_MAX,
@@ -399,7 +399,7 @@ impl<'a> GapFillSearch<'a> {
 
     /// Returns true if a request was refused for a reason, in a state with all revisions up to a newest one. `is_used`
     /// tells which requests created one of them.
-    pub fn is_rejection_justified(
+    pub(crate) fn is_rejection_justified(
         &self,
         refused: &RejectedRequest<'_>,
         state: &EtcdKv,

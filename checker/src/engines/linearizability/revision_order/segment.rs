@@ -18,7 +18,7 @@ use crate::support::random::Draw;
 
 /// The result of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AttemptResult {
+pub(crate) enum AttemptResult {
     /// Every gap is filled.
     Found,
     /// No choice fills them, except perhaps with the requests in `wanted`.
@@ -157,7 +157,7 @@ impl DecisionLevel<'_> {
     }
 }
 
-pub struct GapGroupAttempt<'s, 'a> {
+pub(crate) struct GapGroupAttempt<'s, 'a> {
     pub search: &'s mut GapFillSearch<'a>,
     segment: IndependentGapGroup,
     pub state: EtcdKv,
@@ -175,7 +175,7 @@ pub struct GapGroupAttempt<'s, 'a> {
 
 impl<'s, 'a> GapGroupAttempt<'s, 'a> {
     /// Creates an attempt; `state` is the one before the first gap.
-    pub fn new(search: &'s mut GapFillSearch<'a>, segment: IndependentGapGroup, state: EtcdKv) -> Self {
+    pub(crate) fn new(search: &'s mut GapFillSearch<'a>, segment: IndependentGapGroup, state: EtcdKv) -> Self {
         let restarts = RestartSchedule {
             count: 0,
             since: 0,
@@ -197,7 +197,7 @@ impl<'s, 'a> GapGroupAttempt<'s, 'a> {
     }
 
     /// Tries everything, beginning with the preferred choices.
-    pub fn run(&mut self, may_steal: bool, steps: u64) -> AttemptResult {
+    pub(crate) fn run(&mut self, may_steal: bool, steps: u64) -> AttemptResult {
         self.may_steal = may_steal;
         let steps_max = self.search.steps_max.min(self.search.steps + steps);
         self.wanted.clear();
@@ -452,7 +452,7 @@ impl<'s, 'a> GapGroupAttempt<'s, 'a> {
     }
 
     /// Replays the forced entries between the gap before `next` and that one.
-    pub fn replay_until_gap(&mut self, next: usize) -> Result<(), ConflictSet> {
+    pub(crate) fn replay_until_gap(&mut self, next: usize) -> Result<(), ConflictSet> {
         let frame = self.search.frame;
         let from = next.checked_sub(1).map_or(0, |gap| frame.gaps[gap].at);
         let until = frame.gaps.get(next).map_or(frame.forced.len(), |gap| gap.at);

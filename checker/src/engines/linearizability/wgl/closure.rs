@@ -17,7 +17,7 @@ pub(super) fn states_max(memory_bytes: u64) -> usize {
 
 /// A state that is reached by linearizing indeterminate operations only.
 #[derive(Debug)]
-pub struct ClosureNode<S> {
+pub(crate) struct ClosureNode<S> {
     /// The state.
     pub state: S,
     /// The number of its value, or `NONE`.

@@ -19,11 +19,11 @@ use crate::engines::linearizability::FastHashMap;
 
 /// The classes that a failed configuration ran out of, each with the number that it had used. Sorted, without zeros.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MissingOperations(Vec<(u32, u32)>);
+pub(crate) struct MissingOperations(Vec<(u32, u32)>);
 
 impl MissingOperations {
     /// Records that `class` runs out in every configuration that has used at least `used` of its operations.
-    pub fn record_exhausted(&mut self, class: u32, used: u32) {
+    pub(crate) fn record_exhausted(&mut self, class: u32, used: u32) {
         if used == 0 {
             return;
         }
@@ -34,7 +34,7 @@ impl MissingOperations {
     }
 
     /// Adds the reasons of a configuration that was reached by using one of each of `taken`, repeats counted.
-    pub fn merge_from_child(&mut self, taken: &[u32], lack: &[(u32, u32)]) {
+    pub(crate) fn merge_from_child(&mut self, taken: &[u32], lack: &[(u32, u32)]) {
         for &(class, used) in lack {
             let on_the_way = taken.iter().filter(|&&other| other == class).count() as u32;
             self.record_exhausted(class, used.saturating_sub(on_the_way));
@@ -42,7 +42,7 @@ impl MissingOperations {
     }
 
     /// Returns the reasons.
-    pub fn as_slice(&self) -> &[(u32, u32)] {
+    pub(crate) fn as_slice(&self) -> &[(u32, u32)] {
         &self.0
     }
 }
@@ -52,7 +52,7 @@ type StoredFailure = Box<[(u32, u32)]>;
 
 /// All configurations that failed.
 #[derive(Debug, Default)]
-pub struct FailureCache {
+pub(crate) struct FailureCache {
     by_key: FastHashMap<u128, Vec<StoredFailure>>,
     /// Failures that lacked nothing: no indeterminate operation saves them.
     outright: foldhash::HashSet<u128>,
@@ -61,13 +61,13 @@ pub struct FailureCache {
 
 impl FailureCache {
     /// Returns true if nothing has failed yet, so that no key is needed.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.by_key.is_empty() && self.outright.is_empty()
     }
 
     /// Returns the missing operations of a known failure that also applies to this configuration, if there is one. The
     /// configuration has used `used`, and one more of each class in `taken`.
-    pub fn rules_out(&self, key: u128, used: &[u32], taken: &[u32]) -> Option<&[(u32, u32)]> {
+    pub(crate) fn rules_out(&self, key: u128, used: &[u32], taken: &[u32]) -> Option<&[(u32, u32)]> {
         if self.outright.contains(&key) {
             return Some(&[]);
         }
@@ -81,7 +81,7 @@ impl FailureCache {
     }
 
     /// Remembers a failure, unless a more general one is known.
-    pub fn record_failure(&mut self, key: u128, lack: &MissingOperations) {
+    pub(crate) fn record_failure(&mut self, key: u128, lack: &MissingOperations) {
         let lack = lack.as_slice();
         if lack.is_empty() {
             self.by_key.remove(&key);
@@ -103,13 +103,13 @@ impl FailureCache {
     }
 
     /// Returns the memory held, in bytes, roughly.
-    pub fn memory_bytes(&self) -> u64 {
+    pub(crate) fn memory_bytes(&self) -> u64 {
         self.bytes
     }
 }
 
 /// Returns true if `fewer` needs no more of any class than `more`. Both are sorted.
-pub fn needs_no_more_than(fewer: &[(u32, u32)], more: &[(u32, u32)]) -> bool {
+pub(crate) fn needs_no_more_than(fewer: &[(u32, u32)], more: &[(u32, u32)]) -> bool {
     let mut more = more.iter();
     fewer.iter().all(|(class, least)| {
         more.by_ref()

@@ -24,7 +24,7 @@ const LOOKED_AT_MAX: usize = 16;
 
 /// The values that are still to be observed, and the writes that may lead to them.
 #[derive(Debug)]
-pub struct PendingValues {
+pub(crate) struct PendingValues {
     observed: Vec<ObservedValue>,
     /// By index into the partition's entries: the observed values that the value written by the entry may grow to.
     leads: Vec<Arc<[u32]>>,
@@ -47,7 +47,7 @@ struct ObservedValue {
 impl PendingValues {
     /// Returns `None` if no operation adds to the current value, if the effect of one is not known, or if there is too
     /// much to compare.
-    pub fn new<S: Spec>(entries: &[&Entry<S>]) -> Option<Self> {
+    pub(crate) fn new<S: Spec>(entries: &[&Entry<S>]) -> Option<Self> {
         let classes: Vec<Class> = entries.iter().map(|entry| entry.class()).collect();
         if classes.contains(&Class::Opaque) || !classes.iter().any(|class| matches!(class, Class::Grow(_))) {
             return None;
@@ -103,7 +103,7 @@ impl PendingValues {
 
     /// Returns a pinned value that `next` can no longer come to hold, if there is one. `after` is the entry that is
     /// being linearized, if that is not counted yet.
-    pub fn unreachable_value<S: Spec>(&self, next: &S, after: Option<u32>) -> Option<u32> {
+    pub(crate) fn unreachable_value<S: Spec>(&self, next: &S, after: Option<u32>) -> Option<u32> {
         let observed = after.and_then(|index| self.observes[index as usize]);
         let last_observed = observed.filter(|&number| self.observed[number as usize].observers == 1);
         self.pinned
@@ -115,12 +115,12 @@ impl PendingValues {
     }
 
     /// Returns true if the value that the entry at `index` writes may grow to the observed value `number`.
-    pub fn write_may_grow_to(&self, index: u32, number: u32) -> bool {
+    pub(crate) fn write_may_grow_to(&self, index: u32, number: u32) -> bool {
         self.leads[index as usize].binary_search(&number).is_ok()
     }
 
     /// Notes that the entry at `index` is linearized (a `change` of -1) or taken back (1).
-    pub fn update_counts(&mut self, index: u32, change: i32) {
+    pub(crate) fn update_counts(&mut self, index: u32, change: i32) {
         let resets = self.leads[index as usize].iter().map(|&number| (number, change, 0));
         let observers = self.observes[index as usize].map(|number| (number, 0, change));
         for (number, resets, observers) in resets.chain(observers) {

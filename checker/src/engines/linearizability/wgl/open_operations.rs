@@ -7,7 +7,7 @@
 
 /// The lists, one after the other. Operations are numbered in order of their ends.
 #[derive(Debug, Default)]
-pub struct OpenOperations {
+pub(crate) struct OpenOperations {
     /// Operations in order of their calls.
     by_call: Vec<u32>,
     /// By operation: call and end.
@@ -20,7 +20,7 @@ pub struct OpenOperations {
 impl OpenOperations {
     /// Creates the list of the configuration in which nothing is linearized, given calls and ends in order of the ends,
     /// and the operations in order of their calls.
-    pub fn new(spans: Vec<(u64, u64)>, by_call: Vec<u32>) -> Self {
+    pub(crate) fn new(spans: Vec<(u64, u64)>, by_call: Vec<u32>) -> Self {
         assert!(
             spans.is_sorted_by_key(|span| span.1),
             "operations are numbered by their ends"
@@ -42,36 +42,36 @@ impl OpenOperations {
 
     /// Returns the list of the last configuration, in order of ends.
     #[inline]
-    pub fn current_operations(&self) -> &[u32] {
+    pub(crate) fn current_operations(&self) -> &[u32] {
         let begin = self.begins.last().map_or(0, |&(begin, _)| begin);
         &self.lists[begin..]
     }
 
     /// Returns the moment before which a call must lie to be in the list of the last configuration.
-    pub fn deadline(&self) -> u64 {
+    pub(crate) fn deadline(&self) -> u64 {
         self.current_operations()
             .first()
             .map_or(u64::MAX, |&r| self.spans[r as usize].1)
     }
 
     /// Returns the operations in order of their calls.
-    pub fn operations_by_call_time(&self) -> &[u32] {
+    pub(crate) fn operations_by_call_time(&self) -> &[u32] {
         &self.by_call
     }
 
     /// Returns how many of [`by_call`](Self::by_call) the lists up to the last configuration have let in. The others
     /// are not linearized.
-    pub fn opened_count(&self) -> usize {
+    pub(crate) fn opened_count(&self) -> usize {
         self.begins.last().map_or(0, |&(_, let_in)| let_in)
     }
 
     /// Returns when the operation began.
-    pub fn call_time(&self, r: u32) -> u64 {
+    pub(crate) fn call_time(&self, r: u32) -> u64 {
         self.spans[r as usize].0
     }
 
     /// Adds the list of the configuration after linearizing `r`.
-    pub fn linearize(&mut self, r: u32) {
+    pub(crate) fn linearize(&mut self, r: u32) {
         let &(begin, let_in) = self.begins.last().expect("the first configuration stays");
         let index = begin + self.current_operations().partition_point(|&other| other < r);
         assert!(
@@ -87,7 +87,7 @@ impl OpenOperations {
 
     /// Removes the operations that `keeps` rejects from the last configuration's own list, whose former content is not
     /// needed again. Returns whether that let in others.
-    pub fn retain_current(&mut self, mut keeps: impl FnMut(u32) -> bool) -> bool {
+    pub(crate) fn retain_current(&mut self, mut keeps: impl FnMut(u32) -> bool) -> bool {
         let Some((begin, let_in)) = self.begins.pop() else {
             return false;
         };
@@ -104,7 +104,7 @@ impl OpenOperations {
     }
 
     /// Removes the list of the last configuration.
-    pub fn pop_configuration(&mut self) {
+    pub(crate) fn pop_configuration(&mut self) {
         let last = self.begins.pop();
         self.lists.truncate(last.map_or(0, |(begin, _)| begin));
     }
@@ -128,7 +128,7 @@ impl OpenOperations {
     }
 
     /// Returns the memory held, in bytes.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         20 * self.spans.len() + 4 * self.lists.capacity() + 16 * self.begins.capacity()
     }
 }

@@ -11,11 +11,11 @@ use crate::support::random::Draw;
 use crate::support::sort::sort_by_number;
 
 /// Stands for "no value".
-pub const NONE: u32 = u32::MAX;
+pub(crate) const NONE: u32 = u32::MAX;
 
 /// An indexed partition.
 #[derive(Debug)]
-pub struct IndexedPartition {
+pub(crate) struct IndexedPartition {
     /// The required entries, numbered in order of their ends: of two numbers the lower one ends first.
     pub required: Vec<RequiredOperation>,
     /// Their numbers, in order of their calls.
@@ -30,7 +30,7 @@ pub struct IndexedPartition {
 
 /// An operation that must be linearized.
 #[derive(Clone, Copy, Debug)]
-pub struct RequiredOperation {
+pub(crate) struct RequiredOperation {
     /// Index into the partition's entries.
     pub entry: u32,
     /// Position of its completion.
@@ -50,7 +50,7 @@ pub struct RequiredOperation {
 impl RequiredOperation {
     /// Returns the number that stands for the operation in the number of a set: two outputs of splitmix64 (Steele, Lea
     /// and Flood 2014), the same in every run. Computing it costs less than looking it up.
-    pub fn zobrist_hash(&self) -> u128 {
+    pub(crate) fn zobrist_hash(&self) -> u128 {
         let half = |seed| Draw::new(seed).bits();
         let index = u64::from(self.entry);
         u128::from(half(index)) << 64 | u128::from(half(index | 1 << 40))
@@ -60,7 +60,7 @@ impl RequiredOperation {
 /// Equal indeterminate operations. They are linearized in order of call. This loses no order, since none of them
 /// has an end, so an earlier one can always take the place of a later one.
 #[derive(Debug)]
-pub struct IndeterminateClass {
+pub(crate) struct IndeterminateClass {
     /// Indexes into the partition's entries, in order of call.
     pub entries: Vec<u32>,
     /// Their calls.
@@ -73,7 +73,7 @@ pub struct IndeterminateClass {
 
 /// The makers and observers of each value, by its number.
 #[derive(Debug)]
-pub struct ValueCounts {
+pub(crate) struct ValueCounts {
     /// The number of required operations not yet linearized that observe the value.
     pub observers: Vec<u32>,
     /// The number of operations not yet linearized, required or indeterminate, that may make the value.
@@ -89,7 +89,7 @@ pub struct ValueCounts {
 
 impl ValueCounts {
     /// Adds `change` to the observers of one value and the makers of another; either may be `NONE`.
-    pub fn update_counts(&mut self, observes: u32, makes: u32, change: i32) {
+    pub(crate) fn update_counts(&mut self, observes: u32, makes: u32, change: i32) {
         let observers = self.observers.get_mut(observes as usize);
         for count in observers.into_iter().chain(self.makers.get_mut(makes as usize)) {
             *count = count.strict_add_signed(change);
@@ -97,7 +97,7 @@ impl ValueCounts {
     }
 
     /// Returns a value that must be observed and that nothing ever makes, if there is one.
-    pub fn find_phantom(&self) -> Option<u32> {
+    pub(crate) fn find_phantom(&self) -> Option<u32> {
         (0..self.observers.len() as u32)
             .find(|&v| self.observers[v as usize] > 0 && self.makers[v as usize] == 0 && v != self.initial)
     }
@@ -105,7 +105,7 @@ impl ValueCounts {
 
 impl IndexedPartition {
     /// Indexes a partition.
-    pub fn new<S: Spec>(partition: &Partition<'_, S>) -> Self {
+    pub(crate) fn new<S: Spec>(partition: &Partition<'_, S>) -> Self {
         let mut numbers = ValueNumbering::default();
         let initial = numbers.intern(&initial::<S>(&partition.entries).value());
         let mut known = true;

@@ -29,7 +29,7 @@ const LOOKED_AT_MAX: usize = 64;
 
 /// The role of every required operation in a window.
 #[derive(Debug)]
-pub struct UnobservedStatePruner {
+pub(crate) struct UnobservedStatePruner {
     /// By required operation.
     kinds: Vec<OperationObservation>,
     /// By position in the order of calls: the first end from there on of an operation that observes or overwrites.
@@ -46,7 +46,7 @@ struct OperationObservation {
 
 impl UnobservedStatePruner {
     /// Returns `None` if it cannot be told which states are dead.
-    pub fn new<S: Spec>(
+    pub(crate) fn new<S: Spec>(
         partition: &Partition<'_, S>,
         required: &[RequiredOperation],
         opens: &OpenOperations,
@@ -84,7 +84,12 @@ impl UnobservedStatePruner {
 
     /// Returns true if nothing will observe `state` or what grows out of it, if the operations in the last list of
     /// `opens` are left, except for `linearized`.
-    pub fn is_never_observed<S: Spec>(&self, state: &S, opens: &OpenOperations, linearized: Option<u32>) -> bool {
+    pub(crate) fn is_never_observed<S: Spec>(
+        &self,
+        state: &S,
+        opens: &OpenOperations,
+        linearized: Option<u32>,
+    ) -> bool {
         let open = || opens.current_operations().iter().filter(|&&r| Some(r) != linearized);
         let observes = |r: &u32| self.kinds[*r as usize].observes.as_ref();
         let can_be_seen = |r: &u32| observes(r).is_some_and(|value| state.may_grow_to(value));

@@ -104,7 +104,7 @@ fn entries_by_log<'a>(operation: &Operation, value: &'a Value) -> Vec<(String, &
 /// Parses an offset. JavaScript clients write it as a string, and a data frame with empty cells as `4.0`.
 fn parse_offset(offset: &Value) -> Option<i64> {
     match offset {
-        Value::Text(text) => text.strip_suffix(".0").unwrap_or(text).parse().ok(),
+        Value::Text(text) => text.trim_suffix(".0").parse().ok(),
         other => other.as_int(),
     }
 }
@@ -130,7 +130,7 @@ fn parse_record<'a>(pair: &'a Value, by: &'a Operation) -> Option<Record<'a>> {
 
 impl<'a> Logs<'a> {
     /// Parses all operations. Errors name the `specification`.
-    pub fn parse(specification: &'static str, history: &History<'a>) -> Result<Self, ParseOperation> {
+    pub(crate) fn parse(specification: &'static str, history: &History<'a>) -> Result<Self, ParseOperation> {
         let has_assignments = history
             .operations_with_function("assign")
             .chain(history.operations_with_function("subscribe"))

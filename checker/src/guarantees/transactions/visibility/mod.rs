@@ -282,7 +282,7 @@ impl<'a> VisibilityRelation<'a> {
             });
             // A session leads to `from` in one step, however many transactions lie between.
             let is_same_session = self.operation(from).process == self.operation(node).process;
-            let earlier = Some(from).filter(|_| is_same_session && from < node && self.is_in_session(from));
+            let earlier = (is_same_session && from < node && self.is_in_session(from)).then_some(from);
             let earlier = earlier.or(self.session_before[node as usize]);
             for step in reads.chain(earlier.map(|earlier| step(earlier, node, kind::PROCESS, NO_KEY))) {
                 onward.entry(step.from).or_insert_with(|| {

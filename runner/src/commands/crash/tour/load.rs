@@ -41,7 +41,13 @@ pub(super) struct ClientLoad {
 
 impl ClientLoad {
     /// Runs a client until the future is dropped, or until it has no more operations.
-    pub async fn run_client(&self, session: &ClusterSession<'_>, mut client: CrashClient<'_>, node: NodeId, seed: u64) {
+    pub(crate) async fn run_client(
+        &self,
+        session: &ClusterSession<'_>,
+        mut client: CrashClient<'_>,
+        node: NodeId,
+        seed: u64,
+    ) {
         let is_routed = session.executor.spec.system.routes_to_leader;
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut last = Instant::now();

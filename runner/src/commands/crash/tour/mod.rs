@@ -53,7 +53,7 @@ pub(super) struct StepRecord {
 }
 
 impl TourLog {
-    pub fn step_at(&self, time_ns: u64) -> Option<&StepRecord> {
+    pub(crate) fn step_at(&self, time_ns: u64) -> Option<&StepRecord> {
         self.visits.iter().rfind(|visit| visit.began_ns <= time_ns)
     }
 }

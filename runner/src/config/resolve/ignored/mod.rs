@@ -81,7 +81,7 @@ pub(crate) struct SettingUsage(BTreeMap<String, Option<&'static str>>);
 
 impl SettingUsage {
     /// Returns how a run uses its system file and the settings in `given`, which must have no defaults filled in.
-    pub fn from_run(given: &RunConfig, spec: &RunSpec) -> Self {
+    pub(crate) fn from_run(given: &RunConfig, spec: &RunSpec) -> Self {
         let mut usage = spec.checks.extensions.keys.usage(spec.config.crash_test);
         for (flag, value) in flags::explicit_flags(given) {
             usage
@@ -101,7 +101,7 @@ impl SettingUsage {
     }
 
     /// Adds the usage of further tests.
-    pub fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         for (name, reason) in &other.0 {
             let known = self.0.entry(name.clone()).or_insert(*reason);
             *known = reason.and(*known);
@@ -109,7 +109,7 @@ impl SettingUsage {
     }
 
     /// Returns the settings that no test applies.
-    pub fn ignored_settings(&self) -> Vec<IgnoredSetting> {
+    pub(crate) fn ignored_settings(&self) -> Vec<IgnoredSetting> {
         let settings = self.0.iter().filter_map(|(name, reason)| {
             let name = name.clone();
             reason.map(|reason| IgnoredSetting { name, reason })

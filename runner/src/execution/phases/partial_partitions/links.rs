@@ -33,7 +33,7 @@ const FAULT: Fault = Fault::DirectedLink {
 };
 
 impl<'a, T: Target> CutLinks<'a, T> {
-    pub async fn start(
+    pub(crate) async fn start(
         target: &'a mut T,
         recorder: &'a Recorder,
         partition: &'a PartialPartition,
@@ -61,7 +61,7 @@ impl<'a, T: Target> CutLinks<'a, T> {
         Ok(links)
     }
 
-    pub async fn look_for_effect(&mut self) {
+    pub(crate) async fn look_for_effect(&mut self) {
         let now = self.recorder.elapsed();
         if self.ends.is_empty() || matches!(self.effect, Effect::Proved(_)) || now < self.next_search {
             return;
@@ -75,7 +75,7 @@ impl<'a, T: Target> CutLinks<'a, T> {
     }
 
     /// Restores the links, and returns true if their cut has taken effect.
-    pub async fn stop(self) -> Result<bool, FaultError> {
+    pub(crate) async fn stop(self) -> Result<bool, FaultError> {
         if self.ends.is_empty() {
             return Ok(false);
         }

@@ -27,7 +27,7 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    pub const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::LeaderReachesFew,
         Self::LeaderOnlySends,
         Self::LeaderSendsToOne,
@@ -38,12 +38,12 @@ impl Shape {
     ];
 
     /// Returns true if it is worth trying on each node when the leader is unknown.
-    pub fn must_hit_leader(self) -> bool {
+    pub(crate) fn must_hit_leader(self) -> bool {
         matches!(self, Self::LeaderReachesFew | Self::LeaderOnlySends)
     }
 
     /// Returns a partition of at least three `voters`, in which `center` has the place of the leader.
-    pub fn draw(self, voters: &[NodeId], center: NodeId, rng: &mut ChaCha8Rng) -> PartialPartition {
+    pub(crate) fn draw(self, voters: &[NodeId], center: NodeId, rng: &mut ChaCha8Rng) -> PartialPartition {
         let mut order = voters.iter().copied().filter(|node| *node != center).collect_vec();
         order.shuffle(rng);
         match self {

@@ -69,7 +69,7 @@ fn closest_fault(means: Means, nodes: &[NodeId]) -> Fault {
 }
 
 impl<'a, W: World> ProbeFaults<'a, W> {
-    pub fn new(run: &'a PhaseRunner<'a, W>, cluster: &'a Cluster) -> Self {
+    pub(crate) fn new(run: &'a PhaseRunner<'a, W>, cluster: &'a Cluster) -> Self {
         Self {
             run,
             cluster,
@@ -80,7 +80,7 @@ impl<'a, W: World> ProbeFaults<'a, W> {
     }
 
     /// Returns true if it may leave less than a quorum in this way.
-    pub fn allows_any(&self, means: Means) -> bool {
+    pub(crate) fn allows_any(&self, means: Means) -> bool {
         let mut sets = self.voters.windows(self.voters.len().div_ceil(2));
         sets.any(|disabled| self.allows(means, disabled, None))
     }
@@ -106,7 +106,7 @@ impl<'a, W: World> ProbeFaults<'a, W> {
     }
 
     /// Disables all other voters, and returns once that is confirmed.
-    pub async fn start(
+    pub(crate) async fn start(
         &mut self,
         means: Means,
         able: &[NodeId],
@@ -154,7 +154,7 @@ impl<'a, W: World> ProbeFaults<'a, W> {
     }
 
     /// Looks for a way around a fault that has not prevented an acknowledgment. Returns what each disk has done so far.
-    pub async fn verify(&self, fault: &ActiveFault) -> Result<BTreeMap<NodeId, DiskProgress>, Obstacle> {
+    pub(crate) async fn verify(&self, fault: &ActiveFault) -> Result<BTreeMap<NodeId, DiskProgress>, Obstacle> {
         let unconfirmed = |FaultError(reason)| Obstacle::Unconfirmed(reason);
         let at_response = self.read_disks(fault).map_err(unconfirmed)?;
 
@@ -183,7 +183,7 @@ impl<'a, W: World> ProbeFaults<'a, W> {
             .collect())
     }
 
-    pub async fn stop(&mut self, fault: &ActiveFault) {
+    pub(crate) async fn stop(&mut self, fault: &ActiveFault) {
         self.record(fault, NemesisAction::Stop, "");
         for (part, nodes) in fault.parts() {
             self.errors.extend(self.cluster.target().stop(&part, nodes).await.err());

@@ -112,7 +112,7 @@ pub(super) struct Plan {
 
 impl Plan {
     /// `found` describes the cluster, and has no probes yet.
-    pub fn new(rules: ProbeRules, found: QuorumProbes) -> Self {
+    pub(crate) fn new(rules: ProbeRules, found: QuorumProbes) -> Self {
         let mut tasks = VecDeque::from(QuorumPromise::ALL.map(Task::Promise));
         tasks.extend(rules.forces_failover.then_some(Task::Failover));
         Self {
@@ -125,7 +125,7 @@ impl Plan {
         }
     }
 
-    pub fn next(&mut self) -> Step {
+    pub(crate) fn next(&mut self) -> Step {
         // The last rest leaves a cluster that serves for the final reads.
         if !self.is_at_rest {
             return Step::Rest;
@@ -153,7 +153,7 @@ impl Plan {
     }
 
     /// Takes the leader of a cluster that serves, if it has a known one.
-    pub fn rested(&mut self, result: Result<Option<NodeId>, Obstacle>) {
+    pub(crate) fn rested(&mut self, result: Result<Option<NodeId>, Obstacle>) {
         self.is_at_rest = true;
         match result {
             Ok(leader) => {
@@ -165,7 +165,7 @@ impl Plan {
     }
 
     /// Takes the result of the last order, or the reason why its fault did not work.
-    pub fn probed(&mut self, result: Result<Probe, Obstacle>) {
+    pub(crate) fn probed(&mut self, result: Result<Probe, Obstacle>) {
         let trial = self.current.take().expect("a probe was ordered");
         let promise = trial.means.promise();
         let probe = match result {
@@ -198,7 +198,7 @@ impl Plan {
     }
 
     /// Takes whether another node has served while the leader was paused.
-    pub fn failed_over(&mut self, result: Result<bool, Obstacle>) {
+    pub(crate) fn failed_over(&mut self, result: Result<bool, Obstacle>) {
         match result {
             Ok(has_served) => {
                 self.found.has_failed_over = Some(has_served);
@@ -211,13 +211,13 @@ impl Plan {
     }
 
     /// Ends the plan early.
-    pub fn give_up(&mut self, obstacle: Obstacle) {
+    pub(crate) fn give_up(&mut self, obstacle: Obstacle) {
         self.found.obstacles.insert(QuorumPromise::Replicated, obstacle);
         self.tasks.clear();
         self.is_at_rest = true;
     }
 
-    pub fn finish(mut self) -> QuorumProbes {
+    pub(crate) fn finish(mut self) -> QuorumProbes {
         // A write that waits for the syncs of a majority has also reached it.
         let found = &mut self.found;
         let waits_for_syncs = found.probes.iter().any(|probe| probe.means == Means::HoldSyncs)

@@ -39,23 +39,23 @@ pub(super) struct UnacknowledgedWrite {
 }
 
 impl Latency {
-    pub fn add(&mut self, took: Duration) {
+    pub(crate) fn add(&mut self, took: Duration) {
         self.latest = took;
         self.fastest = Some(self.fastest.map_or(took, |fastest| fastest.min(took)));
     }
 
-    pub fn latest(self) -> Duration {
+    pub(crate) fn latest(self) -> Duration {
         self.latest
     }
 
     /// Returns a time within which a write that needs no disabled node is acknowledged.
-    pub fn wait(self) -> Duration {
+    pub(crate) fn wait(self) -> Duration {
         WAIT_MIN.max(self.latest * WRITES_PER_WAIT)
     }
 
     /// Returns the time and the kind of each write to one node. The first one is alone for a while, so that no other can
     /// delay it.
-    pub fn schedule(
+    pub(crate) fn schedule(
         self,
         kinds: &[WriteKind],
         silence: Duration,
@@ -78,7 +78,7 @@ impl Latency {
     }
 
     /// Returns what the first write to a node has shown. Later ones may have waited behind it, or for a new leader.
-    pub fn classify(self, write: UnacknowledgedWrite) -> ProbeResponse {
+    pub(crate) fn classify(self, write: UnacknowledgedWrite) -> ProbeResponse {
         let usual = self.fastest.unwrap_or_default();
         if write.has_outlasted_fault {
             ProbeResponse::Waited
@@ -97,6 +97,8 @@ impl Latency {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const KINDS: [WriteKind; 3] = [WriteKind::Plain, WriteKind::CompareAndSet, WriteKind::Remove];
@@ -137,16 +139,10 @@ mod tests {
                 has_outlasted_fault,
             })
         };
-        assert!(matches!(
-            classify(&[2], 900, true, false),
-            ProbeResponse::Rejected { .. }
-        ));
-        assert!(matches!(classify(&[2], 900, false, false), ProbeResponse::Waited));
-        assert!(matches!(classify(&[2], 4_300, true, true), ProbeResponse::Waited));
-        assert!(matches!(
-            classify(&[250], 600, false, false),
-            ProbeResponse::TooBrief { .. }
-        ));
-        assert!(matches!(classify(&[20, 250], 600, false, false), ProbeResponse::Waited));
+        assert_matches!(classify(&[2], 900, true, false), ProbeResponse::Rejected { .. });
+        assert_matches!(classify(&[2], 900, false, false), ProbeResponse::Waited);
+        assert_matches!(classify(&[2], 4_300, true, true), ProbeResponse::Waited);
+        assert_matches!(classify(&[250], 600, false, false), ProbeResponse::TooBrief { .. });
+        assert_matches!(classify(&[20, 250], 600, false, false), ProbeResponse::Waited);
     }
 }

@@ -39,7 +39,7 @@ pub(super) enum Ending {
 
 impl<'a, W: World> Writer<'a, W> {
     /// They have the numbers of the final reads, whose clients never use their values.
-    pub async fn at_each_node(run: &'a PhaseRunner<'a, W>) -> Vec<Self> {
+    pub(crate) async fn at_each_node(run: &'a PhaseRunner<'a, W>) -> Vec<Self> {
         let first = run.spec.clients.count + run.spec.nodes_max();
         let mut writers = (0..)
             .zip(run.world.nodes())
@@ -50,7 +50,7 @@ impl<'a, W: World> Writer<'a, W> {
     }
 
     /// Returns another client of the same node. It has the same values, so it must send only operations that this one has made.
-    pub fn companion(&self) -> Self {
+    pub(crate) fn companion(&self) -> Self {
         Self::new(self.run, self.node(), self.state.lane.index, self.next_key)
     }
 
@@ -63,16 +63,16 @@ impl<'a, W: World> Writer<'a, W> {
     }
 
     /// Waits until a client program runs.
-    pub async fn start(&mut self) {
+    pub(crate) async fn start(&mut self) {
         self.run.start_clients(std::slice::from_mut(&mut self.state)).await;
     }
 
-    pub fn node(&self) -> NodeId {
+    pub(crate) fn node(&self) -> NodeId {
         self.state.client.node()
     }
 
     /// Makes a plain write, to a new key if the workload has registers and may add keys.
-    pub fn plain_write(&mut self) -> Op {
+    pub(crate) fn plain_write(&mut self) -> Op {
         let spec = self.run.spec;
         let generator = &mut *self.state.generator;
         let key = if !spec.clients.workload.profile().supports_pile_ups {
@@ -88,13 +88,13 @@ impl<'a, W: World> Writer<'a, W> {
     }
 
     /// Sends a plain write.
-    pub async fn write(&mut self, timeout: Duration) -> Option<Attempt> {
+    pub(crate) async fn write(&mut self, timeout: Duration) -> Option<Attempt> {
         let op = self.plain_write();
         self.send(op, timeout).await
     }
 
     /// Returns `None` if nothing could be sent, or if the run was stopped.
-    pub async fn send(&mut self, op: Op, timeout: Duration) -> Option<Attempt> {
+    pub(crate) async fn send(&mut self, op: Op, timeout: Duration) -> Option<Attempt> {
         let Self { run, state, .. } = self;
         state.client.connect(Settings::CONNECT_TIMEOUT).await.ok()?;
 
@@ -125,7 +125,7 @@ impl<'a, W: World> Writer<'a, W> {
 }
 
 impl Attempt {
-    pub fn is_acknowledged(&self) -> bool {
+    pub(crate) fn is_acknowledged(&self) -> bool {
         self.ending == Ending::Acknowledged
     }
 }

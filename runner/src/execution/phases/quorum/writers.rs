@@ -70,7 +70,7 @@ struct PreparedWrite {
 }
 
 impl<'a, W: World> Writers<'a, W> {
-    pub async fn start(run: &'a PhaseRunner<'a, W>) -> Self {
+    pub(crate) async fn start(run: &'a PhaseRunner<'a, W>) -> Self {
         let nodes = Writer::at_each_node(run).await.into_iter().map(|writer| NodeWriters {
             clients: vec![writer],
             is_reachable: false,
@@ -86,7 +86,7 @@ impl<'a, W: World> Writers<'a, W> {
     }
 
     /// Returns the kinds of write that can be probed. All but the plain one need keys of their own.
-    pub fn kinds(&self) -> Vec<WriteKind> {
+    pub(crate) fn kinds(&self) -> Vec<WriteKind> {
         match self.nodes.first() {
             Some(node) if !self.run.spec.clients.limits.binds_keys => node.clients[0].state.generator.write_kinds(),
             _ => vec![WriteKind::Plain],
@@ -95,7 +95,7 @@ impl<'a, W: World> Writers<'a, W> {
 
     /// Waits until the same leader has served twice in a row, and returns it. A node that returns from the last probe may
     /// still depose one.
-    pub async fn come_to_rest(&mut self) -> Result<Option<NodeId>, Obstacle> {
+    pub(crate) async fn come_to_rest(&mut self) -> Result<Option<NodeId>, Obstacle> {
         let run = self.run;
         run.wait_for_rate().await;
 
@@ -140,7 +140,7 @@ impl<'a, W: World> Writers<'a, W> {
         }
     }
 
-    pub async fn await_service_without(&mut self, paused: NodeId) -> bool {
+    pub(crate) async fn await_service_without(&mut self, paused: NodeId) -> bool {
         let run = self.run;
         let until = run.recorder.elapsed() + run.spec.failover_bound();
         while run.recorder.elapsed() < until && !run.is_stopped() {
@@ -156,7 +156,7 @@ impl<'a, W: World> Writers<'a, W> {
 
     /// Starts the clients of a probe, and writes the values that its overwrites, compares and deletes need. The nodes in
     /// `unasked` get no writes.
-    pub async fn prepare(&mut self, order: &ProbeOrder, unasked: &[NodeId]) -> PreparedWrites {
+    pub(crate) async fn prepare(&mut self, order: &ProbeOrder, unasked: &[NodeId]) -> PreparedWrites {
         let run = self.run;
         let latency = self.latency;
         let asked = self.nodes.iter().filter(|node| !unasked.contains(&node.id()));
@@ -204,7 +204,7 @@ impl<'a, W: World> Writers<'a, W> {
 
     /// Sends the writes until one is acknowledged, or until their window ends. Then calls `end_fault`, which is told whether
     /// one was. A later response does not count.
-    pub async fn write_during_fault<T>(
+    pub(crate) async fn write_during_fault<T>(
         &mut self,
         prepared: PreparedWrites,
         end_fault: impl AsyncFnOnce(bool) -> T,

@@ -38,7 +38,7 @@ const CHANGEABLE_MAX: usize = 16;
 pub(super) struct Key(u64);
 
 impl Key {
-    pub fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         format!("k{}", FIRST + self.0)
     }
 }
@@ -66,18 +66,18 @@ pub(super) struct FreshKeys {
 }
 
 impl FreshKeys {
-    pub fn fresh(&mut self) -> Key {
+    pub(crate) fn fresh(&mut self) -> Key {
         self.last += 1;
         self.last += u64::from(self.last.is_multiple_of(KEYS_PER_CONTENDED));
         Key(self.last)
     }
 
-    pub fn contended(&self) -> Key {
+    pub(crate) fn contended(&self) -> Key {
         Key(self.last - self.last % KEYS_PER_CONTENDED)
     }
 
     /// A new or a deposed leader is most likely to lack the latest writes. A bad snapshot loses older ones.
-    pub fn recently_acknowledged(&self, rng: &mut ChaCha8Rng) -> Key {
+    pub(crate) fn recently_acknowledged(&self, rng: &mut ChaCha8Rng) -> Key {
         let age = match rng.random_bool(0.7) {
             true => rng.random_range(0..4) * rng.random_range(0..3),
             false => rng.random_range(0..AUDITED_AGAIN),
@@ -87,7 +87,7 @@ impl FreshKeys {
     }
 
     /// Returns a request other than a put. A condition that must be false shows a result that a retry has lost.
-    pub fn next_change(&mut self, rng: &mut ChaCha8Rng) -> Option<(Key, Change)> {
+    pub(crate) fn next_change(&mut self, rng: &mut ChaCha8Rng) -> Option<(Key, Change)> {
         let draw = rng.random_range(0..100);
         if draw < 20 {
             return Some((self.contended(), Change::Swap(self.contended_value?)));
@@ -107,7 +107,7 @@ impl FreshKeys {
     }
 
     /// Notes the value of an acknowledged put.
-    pub fn note_value(&mut self, key: Key, value: i64) {
+    pub(crate) fn note_value(&mut self, key: Key, value: i64) {
         if key.0.is_multiple_of(KEYS_PER_CONTENDED) {
             self.contended_value = Some(value);
             return;
@@ -118,31 +118,31 @@ impl FreshKeys {
         self.changeable.push_back((key, value));
     }
 
-    pub fn note_used(&mut self, key: Key) {
+    pub(crate) fn note_used(&mut self, key: Key) {
         self.used.insert(key);
     }
 
-    pub fn note_sent(&mut self, key: Key) {
+    pub(crate) fn note_sent(&mut self, key: Key) {
         self.in_flight.insert(key);
     }
 
-    pub fn note_move(&mut self) {
+    pub(crate) fn note_move(&mut self) {
         let in_flight = std::mem::take(&mut self.in_flight);
         self.interrupted.extend(in_flight.iter().rev().take(INTERRUPTED_MAX));
     }
 
-    pub fn last_interrupted(&self) -> Option<Key> {
+    pub(crate) fn last_interrupted(&self) -> Option<Key> {
         self.interrupted.last().copied()
     }
 
     /// Notes a successful read, and returns true if the key is to be overwritten now.
-    pub fn note_read(&mut self, key: Key) -> bool {
+    pub(crate) fn note_read(&mut self, key: Key) -> bool {
         let was_interrupted = self.interrupted.remove(&key);
         self.overwritten.extend(was_interrupted.then_some(key));
         was_interrupted
     }
 
-    pub fn note_write(&mut self, key: Key, ended: Counts) {
+    pub(crate) fn note_write(&mut self, key: Key, ended: Counts) {
         if ended.info == 0 {
             self.in_flight.remove(&key);
             self.interrupted.remove(&key);
@@ -154,23 +154,23 @@ impl FreshKeys {
         }
     }
 
-    pub fn next_unaudited(&mut self, leader: Option<NodeId>) -> Option<Key> {
+    pub(crate) fn next_unaudited(&mut self, leader: Option<NodeId>) -> Option<Key> {
         let audited = self.audited.entry(leader).or_default();
         *audited = self.to_audit.len().saturating_sub(AUDIT_MAX).max(*audited);
         self.to_audit.get(*audited).copied()
     }
 
-    pub fn mark_audited(&mut self, leader: Option<NodeId>) {
+    pub(crate) fn mark_audited(&mut self, leader: Option<NodeId>) {
         *self.audited.entry(leader).or_default() += 1;
     }
 
-    pub fn audit_again(&mut self, leader: Option<NodeId>) {
+    pub(crate) fn audit_again(&mut self, leader: Option<NodeId>) {
         let audited = self.audited.entry(leader).or_default();
         *audited = self.to_audit.len().saturating_sub(AUDITED_AGAIN).min(*audited);
     }
 
     /// Returns each key with an acknowledged write, the newest first.
-    pub fn written(&self) -> Vec<Key> {
+    pub(crate) fn written(&self) -> Vec<Key> {
         BTreeSet::from_iter(self.acknowledged.iter().copied())
             .into_iter()
             .rev()
@@ -178,7 +178,7 @@ impl FreshKeys {
     }
 
     /// Returns the names of a sample from the whole walk, and those of all other keys.
-    pub fn sample_and_rest(&self) -> (BTreeSet<String>, Vec<String>) {
+    pub(crate) fn sample_and_rest(&self) -> (BTreeSet<String>, Vec<String>) {
         let stride = self.acknowledged.len().div_ceil(SAMPLE_MAX).max(1);
         let acknowledged = self.acknowledged.iter().rev().step_by(stride);
         let overwritten = self.overwritten.iter().rev().take(SAMPLE_MAX);

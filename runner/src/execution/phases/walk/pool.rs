@@ -45,7 +45,7 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub fn new(node: NodeId, kind: RequestKind, key: Key) -> Self {
+    pub(crate) fn new(node: NodeId, kind: RequestKind, key: Key) -> Self {
         Self {
             node,
             kind,
@@ -133,7 +133,7 @@ impl<C> NodeClients<C> {
 }
 
 impl<'a, W: World> ClientPool<'a, W> {
-    pub fn new(
+    pub(crate) fn new(
         run: &'a PhaseRunner<'a, W>,
         limits: OpenRequestLimits,
         first_number: u32,
@@ -152,7 +152,7 @@ impl<'a, W: World> ClientPool<'a, W> {
     }
 
     /// Returns false if the node has too many open requests of this kind, or must not get it.
-    pub fn send(&mut self, request: Request, timeout: Duration) -> bool {
+    pub(crate) fn send(&mut self, request: Request, timeout: Duration) -> bool {
         let limit = match request.kind {
             RequestKind::Read if !self.may_read(request.node) => 0,
             RequestKind::Read => self.limits.reads,
@@ -182,12 +182,12 @@ impl<'a, W: World> ClientPool<'a, W> {
 
     /// If clients are routed, followers get their reads from `follower_reads`, at a much lower rate. A deposed
     /// leader that still takes writes gets these.
-    pub fn may_read(&self, node: NodeId) -> bool {
+    pub(crate) fn may_read(&self, node: NodeId) -> bool {
         !self.run.spec.system.routes_to_leader || self.nodes.get(&node).is_some_and(|clients| clients.accepts_writes)
     }
 
     /// Returns a request that has ended, without waiting for one.
-    pub fn take_finished(&mut self) -> Option<Finished> {
+    pub(crate) fn take_finished(&mut self) -> Option<Finished> {
         let finished = self.open.next().now_or_never()??;
         let (mut state, finished) = finished.inspect_err(|lost| self.lost_task = Some(*lost)).ok()?;
         let Finished { request, counts, .. } = finished;
@@ -221,7 +221,7 @@ impl<'a, W: World> ClientPool<'a, W> {
     }
 
     /// Returns true while a node that was killed does not accept connections yet.
-    pub async fn is_restarting(&mut self, node: NodeId) -> bool {
+    pub(crate) async fn is_restarting(&mut self, node: NodeId) -> bool {
         self.clients_of(node).accepts_writes = false;
         let is_starting = self.run.recorder.has_starting_node();
         if !is_starting || !self.run.spec.system.has_declared_client || !self.run.world.nodes().contains(&node) {
@@ -234,11 +234,11 @@ impl<'a, W: World> ClientPool<'a, W> {
         client.connect(Settings::CONNECT_TIMEOUT).await.is_err()
     }
 
-    pub fn open_reads(&self, node: NodeId) -> u32 {
+    pub(crate) fn open_reads(&self, node: NodeId) -> u32 {
         self.nodes.get(&node).map_or(0, |clients| clients.reads)
     }
 
-    pub fn has_open_requests(&self) -> bool {
+    pub(crate) fn has_open_requests(&self) -> bool {
         !self.open.is_empty()
     }
 

@@ -31,7 +31,7 @@ pub(super) struct SetClients<'a, W: World> {
 }
 
 impl<'a, W: World> SetClients<'a, W> {
-    pub fn new(run: &'a PhaseRunner<'a, W>) -> Self {
+    pub(crate) fn new(run: &'a PhaseRunner<'a, W>) -> Self {
         let history = run.recorder.beside(run.set_client_numbers().end);
         let for_clients = history.clone();
         let new_client = Box::new(move |node, number| run.new_set_client(&for_clients, node, number));
@@ -50,7 +50,7 @@ impl<'a, W: World> SetClients<'a, W> {
     }
 
     /// Returns false if the add was not sent.
-    pub fn add(&mut self, node: NodeId, timeout: Duration) -> bool {
+    pub(crate) fn add(&mut self, node: NodeId, timeout: Duration) -> bool {
         let request = Request::new(node, RequestKind::Write, Key::default());
         let is_sent = self.adds < ADDS_MAX && self.pool.send(request, timeout);
         self.adds += u32::from(is_sent);
@@ -58,7 +58,7 @@ impl<'a, W: World> SetClients<'a, W> {
     }
 
     /// The reads get rarer, so that together they return only a few times as much as the set has.
-    pub fn read_if_grown(&mut self, node: NodeId) {
+    pub(crate) fn read_if_grown(&mut self, node: NodeId) {
         let request = Request::new(node, RequestKind::Read, Key::default());
         if self.adds >= self.next_read && self.pool.send(request, self.run.spec.config.op_timeout()) {
             self.next_read = self.adds + self.adds / 8 + 1;
@@ -66,7 +66,7 @@ impl<'a, W: World> SetClients<'a, W> {
     }
 
     /// Takes in the requests that have ended. With `--fail-fast`, a read that shows a violation ends the workload.
-    pub fn take_finished(&mut self) {
+    pub(crate) fn take_finished(&mut self) {
         while let Some(finished) = self.pool.take_finished() {
             let has_read = finished.request.kind == RequestKind::Read && finished.counts.ok > 0;
             let is_violated = |events: Vec<Event>| retries::check(self.run.spec, &events).is_violation();
@@ -79,15 +79,15 @@ impl<'a, W: World> SetClients<'a, W> {
         }
     }
 
-    pub fn has_open_requests(&self) -> bool {
+    pub(crate) fn has_open_requests(&self) -> bool {
         self.pool.has_open_requests()
     }
 
-    pub fn lost_task(&self) -> Option<TaskLost> {
+    pub(crate) fn lost_task(&self) -> Option<TaskLost> {
         self.pool.lost_task
     }
 
-    pub fn into_history(self) -> Recorder {
+    pub(crate) fn into_history(self) -> Recorder {
         self.history
     }
 }

@@ -176,7 +176,7 @@ struct PendingFault {
 }
 
 impl TriggerEngine {
-    pub fn new(config: TriggerConfig, observer: impl ClusterView + 'static, recorder: Recorder) -> Self {
+    pub(crate) fn new(config: TriggerConfig, observer: impl ClusterView + 'static, recorder: Recorder) -> Self {
         let own = config.triggers.iter().map(ToString::to_string);
         let mut names: Vec<String> = own.collect();
         for name in config.steps.iter().map(|(step, event)| step_name(step, event)) {
@@ -214,7 +214,7 @@ impl TriggerEngine {
     }
 
     /// Returns true during the phase under faults.
-    pub fn is_in_fault_phase(&self) -> bool {
+    pub(crate) fn is_in_fault_phase(&self) -> bool {
         self.lock().span.is_some()
     }
 
@@ -223,12 +223,12 @@ impl TriggerEngine {
     }
 
     /// Looks for events, and updates the traps.
-    pub fn poll(&self) {
+    pub(crate) fn poll(&self) {
         self.lock().poll();
     }
 
     /// Handles a line that a node has logged.
-    pub fn handle_log_line(&self, line: &LogLine) {
+    pub(crate) fn handle_log_line(&self, line: &LogLine) {
         let kind = log::kind(&line.text);
         let mut state = self.lock();
         let point = format!("{LOG_PREFIX}{}", kind.trim());
@@ -253,7 +253,7 @@ impl TriggerEngine {
     }
 
     /// Adds the crash points to the history, and returns what has happened.
-    pub fn finish(&self) -> TriggerRecord {
+    pub(crate) fn finish(&self) -> TriggerRecord {
         let mut state = self.lock();
         state.refresh_crash_points();
         state.config.history.add(&state.record.points);

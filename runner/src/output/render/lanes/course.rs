@@ -27,7 +27,7 @@ pub(super) struct Step {
 }
 
 impl Step {
-    pub fn on(node: NodeId, time_ns: u64, kind: StepKind, text: String) -> Self {
+    pub(crate) fn on(node: NodeId, time_ns: u64, kind: StepKind, text: String) -> Self {
         Self {
             time_ns,
             kind,
@@ -60,7 +60,7 @@ pub(super) struct Records<'a> {
 }
 
 impl<'a> ClusterCourse<'a> {
-    pub fn new(records: Records<'a>, node_count: usize) -> Self {
+    pub(crate) fn new(records: Records<'a>, node_count: usize) -> Self {
         let changes = records.events.iter().filter_map(|event| match event {
             Event::Node(change) => Some(change),
             _ => None,
@@ -92,7 +92,7 @@ impl<'a> ClusterCourse<'a> {
     }
 
     /// Returns a node at a time. Its status is the last one of the process that ran then.
-    pub fn node_at(&self, node: NodeId, time_ns: u64) -> LaneNode {
+    pub(crate) fn node_at(&self, node: NodeId, time_ns: u64) -> LaneNode {
         let mut view = LaneNode::new(node);
         view.reaches = self.links_at(time_ns).reached_by(node, &self.nodes);
 
@@ -118,24 +118,24 @@ impl<'a> ClusterCourse<'a> {
         view
     }
 
-    pub fn links_at(&self, time_ns: u64) -> &LinkState {
+    pub(crate) fn links_at(&self, time_ns: u64) -> &LinkState {
         &self.links[self.links.partition_point(|state| state.since_ns <= time_ns) - 1]
     }
 
-    pub fn leader_at(&self, time_ns: u64) -> Option<&'a LeaderSpan> {
+    pub(crate) fn leader_at(&self, time_ns: u64) -> Option<&'a LeaderSpan> {
         self.leaders
             .iter()
             .rfind(|span| (span.start_ns..=span.end_ns).contains(&time_ns))
     }
 
     /// Returns the state in which a node has spent the whole period, if it did not change.
-    pub fn process_during(&self, node: NodeId, from_ns: u64, to_ns: u64) -> Option<ProcessState> {
+    pub(crate) fn process_during(&self, node: NodeId, from_ns: u64, to_ns: u64) -> Option<ProcessState> {
         let mut changes = self.processes.get(&node).into_iter().flatten();
         (!changes.any(|(ns, _)| (from_ns..=to_ns).contains(ns))).then(|| self.node_at(node, from_ns).process)
     }
 
     /// Returns the last status of a node, up to a time, that has an earlier term.
-    pub fn status_before_term(&self, node: NodeId, term: u64, time_ns: u64) -> Option<&'a Status> {
+    pub(crate) fn status_before_term(&self, node: NodeId, term: u64, time_ns: u64) -> Option<&'a Status> {
         let samples = self.statuses.get(&node)?;
         let mut earlier = samples[..samples.partition_point(|sample| sample.time_ns <= time_ns)].iter();
         earlier
@@ -144,7 +144,7 @@ impl<'a> ClusterCourse<'a> {
     }
 
     /// Returns the sample with the highest committed index before a time.
-    pub fn furthest_before(&self, time_ns: u64) -> Option<(u64, &'a StatusSample)> {
+    pub(crate) fn furthest_before(&self, time_ns: u64) -> Option<(u64, &'a StatusSample)> {
         let samples = self
             .statuses
             .values()

@@ -69,14 +69,14 @@ pub(super) fn link_states(faults: &[FaultSummary], nodes: &[NodeId]) -> Vec<Link
 }
 
 impl LinkState {
-    pub fn reached_by(&self, from: NodeId, nodes: &[NodeId]) -> Vec<NodeId> {
+    pub(crate) fn reached_by(&self, from: NodeId, nodes: &[NodeId]) -> Vec<NodeId> {
         let others = nodes.iter().copied();
         others
             .filter(|to| *to != from && !self.cut.contains(&(from, *to)))
             .collect()
     }
 
-    pub fn describe(&self, nodes: &[NodeId]) -> String {
+    pub(crate) fn describe(&self, nodes: &[NodeId]) -> String {
         let all_cut = |link: &dyn Fn(NodeId, NodeId) -> Pair| {
             let lacks_links = |node: &NodeId| {
                 nodes

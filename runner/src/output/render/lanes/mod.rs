@@ -72,7 +72,7 @@ struct Subject<'a> {
 
 impl<'a> ClusterView<'a> {
     /// Returns `None` unless the results are those of several nodes.
-    pub fn new(results: &'a TestResults, sources: Sources<'a>) -> Option<Self> {
+    pub(crate) fn new(results: &'a TestResults, sources: Sources<'a>) -> Option<Self> {
         let traces = sources.cluster.filter(|_| results.run.nodes > 1)?;
         let records = Records {
             events: traces.events,
@@ -103,7 +103,7 @@ impl<'a> ClusterView<'a> {
 
     /// Returns, for each finding, the index of the one that tells its story. Violations of one kind from one move of a walk
     /// are one finding, and so is a divergence on the way to what a client saw.
-    pub fn leading_findings(&self, findings: &[Finding]) -> Vec<usize> {
+    pub(crate) fn leading_findings(&self, findings: &[Finding]) -> Vec<usize> {
         let origins = findings.iter().map(|finding| {
             let origin = culprit_and_origin(finding).1?;
             let moves = self.moves_ns.partition_point(|ns| *ns <= origin.invoked_ns);
@@ -130,7 +130,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Adds the story and the main steps to a finding, and returns its lanes. `merged` are the findings that it stands for.
-    pub fn explain(&self, finding: &mut Finding, merged: &[&Finding]) -> Option<NodeLanes> {
+    pub(crate) fn explain(&self, finding: &mut Finding, merged: &[&Finding]) -> Option<NodeLanes> {
         // A probe has its own picture, and an operation that was repeated on another cluster has no place in this one.
         let is_elsewhere =
             |drawn: &DrawnOperation| !self.course.nodes.contains(&drawn.node) || !self.has_operation(drawn);

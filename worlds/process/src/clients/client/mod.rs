@@ -43,7 +43,7 @@ use watch::GrpcWatchStream;
 
 /// Metadata key of the operation's number, a decimal number unique in the run; bundled nodes include it in their
 /// evidence.
-pub const OPERATION_METADATA: &str = "tribunal-operation";
+pub(crate) const OPERATION_METADATA: &str = "tribunal-operation";
 
 /// Maximum size of a decoded response. A write whose response is too long did happen, so the limit is far above any
 /// response to a workload's requests.
@@ -99,7 +99,7 @@ impl TonicClient {
     ///
     /// # Errors
     /// Returns an error if a URL is invalid.
-    pub fn moving(
+    pub(crate) fn moving(
         mut self,
         membership: Arc<Membership>,
         urls: impl IntoIterator<Item = (NodeId, String)>,
@@ -189,7 +189,7 @@ impl TonicClient {
                 let answer = kv.txn(self.build_request(message, within)).await?;
                 Ok(Response::Txn(answer.into_inner()))
             }
-            Call::Message(_) => Err(Status::unimplemented(
+            _ => Err(Status::unimplemented(
                 "the etcd client does not support the message protocol",
             )),
         }
@@ -380,6 +380,7 @@ pub(crate) async fn catch_panics<F: Future>(future: F) -> Result<F::Output, Caug
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::io;
     use std::net::SocketAddr;
 
@@ -566,7 +567,7 @@ mod tests {
         let mut client = connected(address).await;
         let answer = client.call(put("refuse"), LONG).await;
         node.await.expect("no panic").expect("the request arrived");
-        assert!(matches!(answer, Err(Failure::Broken(_))), "{answer:?}");
+        assert_matches!(answer, Err(Failure::Broken(_)));
     }
 
     /// The node died while the client was idle, and has not been restarted.
@@ -577,10 +578,7 @@ mod tests {
         let (mut client, accepted) = tokio::join!(connected(address), listener.accept());
         drop((accepted, listener));
         let answer = client.call(put("x"), LONG).await;
-        assert!(
-            matches!(answer, Err(Failure::NotSent(_) | Failure::Broken(_))),
-            "{answer:?}"
-        );
+        assert_matches!(answer, Err(Failure::NotSent(_) | Failure::Broken(_)));
         assert!(
             client.connect(LONG).await.is_err(),
             "the connection is dropped, and nobody is there"
@@ -601,10 +599,7 @@ mod tests {
             Ok(()) => client.call(put("x"), LONG).await.map(|_| ()),
             Err(failure) => Err(failure),
         };
-        assert!(
-            matches!(answer, Err(Failure::NotSent(_) | Failure::Broken(_))),
-            "{answer:?}"
-        );
+        assert_matches!(answer, Err(Failure::NotSent(_) | Failure::Broken(_)));
     }
 
     #[tokio::test]

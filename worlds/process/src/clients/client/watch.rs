@@ -31,7 +31,7 @@ enum State {
 
 impl GrpcWatchStream {
     /// Creates a stream that opens with its first request.
-    pub fn new(channel: Channel) -> Self {
+    pub(crate) fn new(channel: Channel) -> Self {
         let (requests, receiver) = unbounded_channel();
         let sent = stream::unfold(receiver, |mut receiver| async move {
             let request = receiver.recv().await?;

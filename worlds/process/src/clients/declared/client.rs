@@ -210,8 +210,8 @@ pub(crate) struct DeclaredClient {
     pub(crate) workload: Option<String>,
     /// The node to which the last request was redirected.
     pub(crate) redirected_to: Option<NodeId>,
-    /// The idle connections to `node` and to the targets of its redirects. The mutex is never contended, and keeps the
-    /// released `MessageClient` `Sync`.
+    /// The idle connections to `node` and to the targets of its redirects. The mutex is never contended, and keeps
+    /// `MessageClient` `Sync`.
     idle: Mutex<BTreeMap<NodeId, Connection>>,
     versions: KnownVersions,
     last: Option<Box<SentRequest>>,

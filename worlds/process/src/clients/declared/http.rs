@@ -32,7 +32,7 @@ pub(super) fn decode_response(method: &Method, message: hyper::Response<Bytes>) 
     Ok(Response {
         headers: head.headers,
         may_be_cut: !is_framed,
-        ..Response::new(Status::Http(status), text.strip_prefix('\u{feff}').unwrap_or(&text))
+        ..Response::new(Status::Http(status), text.trim_prefix('\u{feff}'))
     })
 }
 

@@ -118,7 +118,7 @@ impl<'a> Parser<'a> {
         let mut bytes = Vec::new();
         loop {
             match parse_length(self.line()?.strip_prefix(';').ok_or(ParseError::Malformed)?)? {
-                0 => return Ok(String::from_utf8_lossy(&bytes).into_owned()),
+                0 => return Ok(String::from_utf8_lossy_owned(bytes)),
                 length => bytes.extend(self.terminated(length)?),
             }
         }

@@ -18,7 +18,7 @@ pub(crate) struct BuiltInConnection {
     endpoint: usize,
     /// The number of the workload's client; `None` for probes.
     number: Option<u32>,
-    /// The mutex is never contended. It keeps the released `MessageClient` `Sync`.
+    /// The mutex is never contended. It keeps `MessageClient` `Sync`.
     state: Mutex<State>,
 }
 

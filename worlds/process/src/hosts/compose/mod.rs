@@ -36,7 +36,6 @@ use self::error::{ComposeError, EngineError};
 use self::janitor::{ClusterOwner, Janitor};
 pub use self::janitor::{remove_leftovers, serve_janitor};
 use self::mounts::PrivateMounts;
-#[doc(hidden)]
 pub use self::resolved::ResolvedProject;
 use self::rewrite::IsolatedProject;
 use crate::hosts::network::{Dialer, NetworkHost, RoutedAddresses, try_private_network};

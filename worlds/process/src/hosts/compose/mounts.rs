@@ -129,7 +129,7 @@ impl PrivateMounts {
     }
 
     fn private_path(&self, host_path: &Path) -> PathBuf {
-        self.root.join(host_path.strip_prefix("/").unwrap_or(host_path))
+        self.root.join(host_path.trim_prefix("/"))
     }
 
     /// Creates the private path of a mount, with the owners and modes of the original.

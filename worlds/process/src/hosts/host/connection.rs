@@ -166,7 +166,8 @@ impl Connection {
             },
             within.saturating_add(REPLY_TIMEOUT),
         );
-        let _killed_if_dropped = KillOnDrop(self, id);
+        // The agent ignores the signal if the command has exited.
+        let _killed_if_dropped = std::mem::DropGuard::new(id, |id| self.signal(id, Signal::SIGKILL));
         match reply.await {
             Some(Reply::Ended { status, output }) => Ok(CommandOutput {
                 ending: status.map(ExitStatus::from_raw),
@@ -448,15 +449,6 @@ fn logging_listener<L: FnMut(Reply) -> bool>(
             _ => {}
         }
         listener(reply)
-    }
-}
-
-/// Kills a command when it is dropped. The agent ignores this if the command has exited.
-struct KillOnDrop<'a>(&'a Connection, Id);
-
-impl Drop for KillOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.signal(self.1, Signal::SIGKILL);
     }
 }
 

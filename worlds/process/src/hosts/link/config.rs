@@ -29,7 +29,7 @@ pub struct LinkConfig {
 
 impl LinkConfig {
     /// Returns whether bytes are forwarded at once.
-    pub fn is_healthy(&self) -> bool {
+    pub(crate) fn is_healthy(&self) -> bool {
         *self == Self::default()
     }
 

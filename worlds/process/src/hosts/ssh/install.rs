@@ -164,7 +164,7 @@ impl InstalledHost {
         let reader = thread::spawn(move || {
             let mut printed = Vec::new();
             stdout.take(1 << 20).read_to_end(&mut printed)?;
-            Ok(String::from_utf8_lossy(&printed).into_owned())
+            Ok(String::from_utf8_lossy_owned(printed))
         });
         let deadline = Instant::now() + within;
         while (child.poll().is_none() || !reader.is_finished()) && Instant::now() < deadline {

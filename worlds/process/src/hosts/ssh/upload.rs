@@ -24,7 +24,7 @@ pub(super) fn upload(connection: &Connection, settings: &SshHosts) -> Result<(),
         let unreadable = |error| HostError::Unreadable(path.clone(), error);
         let mut file = File::open(&path).map_err(unreadable)?;
         let mode = file.metadata().map_err(unreadable)?.permissions().mode();
-        let name = path.strip_prefix(&settings.folder).unwrap_or(&path);
+        let name = path.trim_prefix(&settings.folder);
         loop {
             let mut part = Vec::new();
             let length = file

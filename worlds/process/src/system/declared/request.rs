@@ -90,7 +90,7 @@ impl RequestTemplate {
 
     pub(super) fn parse_line(send: &Spanned<String>, known: &[&'static str]) -> Result<Self, SpannedError> {
         let text = send.get_ref();
-        let line = format!("{}\n", text.strip_suffix('\n').unwrap_or(text));
+        let line = format!("{}\n", text.trim_suffix('\n'));
         let line = TextTemplate::parse(&line, send.span(), known)?;
 
         let is_json = starts_like_json(&line) && parse_json(&line).is_ok();

@@ -89,7 +89,7 @@ impl Selection {
         let decode = |value: &Value| {
             let text = json_to_text(value);
             match STANDARD_NO_PAD.decode(text.trim_end_matches('=').replace('-', "+").replace('_', "/")) {
-                Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+                Ok(bytes) => String::from_utf8_lossy_owned(bytes),
                 Err(_) => format!("{text} (not Base64)"),
             }
         };
@@ -125,7 +125,7 @@ pub(super) fn parse_document(text: &str) -> Option<Value> {
 
     for part in text.split_inclusive(is_delimiter) {
         let (token, delimiter) = part.split_at(part.find(is_delimiter).unwrap_or(part.len()));
-        let digits = token.strip_prefix('-').unwrap_or(token);
+        let digits = token.trim_prefix('-');
         let is_integer = !is_in_string && !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
         match is_integer && token.parse::<i64>().is_err() && token.parse::<u64>().is_err() {
             true => quoted.extend(["\"", token, "\"", delimiter]),

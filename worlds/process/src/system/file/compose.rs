@@ -85,7 +85,7 @@ impl Compose {
     ///
     /// # Errors
     /// Returns an error unless it is the number of services.
-    pub fn require_count(&self, nodes: u16) -> Result<(), String> {
+    pub(crate) fn require_count(&self, nodes: u16) -> Result<(), String> {
         match self.services.len() {
             count if count == usize::from(nodes) => Ok(()),
             count => Err(format!(

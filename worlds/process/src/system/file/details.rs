@@ -72,7 +72,6 @@ impl Details {
     }
 }
 
-#[doc(hidden)]
 impl Details {
     /// Returns `client.failover`.
     pub fn promises_failover(&self) -> bool {

@@ -35,16 +35,14 @@ use super::template::Template;
 pub use crate::support::file_error::SystemFileError;
 pub use client::{ApiSettings, Route};
 pub use command::Words;
-pub use details::Details;
-#[doc(hidden)]
+pub(crate) use details::Details;
 pub use document::Document;
 pub(crate) use faults::MembershipCommands;
 pub use faults::NamedFault;
 pub(crate) use roles::Role;
-pub use roles::Roles;
+pub(crate) use roles::Roles;
 pub use spanned::Spanned;
 pub(crate) use ssh::SshHosts;
-#[doc(hidden)]
 pub use status_checks::StatusChecks;
 pub use timeouts::Timeouts;
 
@@ -108,7 +106,7 @@ pub enum ClientKind {
     Etcd(Functions),
     /// A process that uses Maelstrom's messages.
     Command(Template, Functions),
-    /// A client that the file declares, or the one in [`Details::api`]. It handles the same messages inside Tribunal.
+    /// A client that the file declares, or the one in `Details::api`. It handles the same messages inside Tribunal.
     BuiltIn(Functions),
 }
 
@@ -159,7 +157,6 @@ impl SystemFile {
     }
 
     /// Returns the path of the file and its text, both without the values of its options.
-    #[doc(hidden)]
     pub fn source(&self) -> Result<(&Path, String), SystemFileError> {
         let path = options::split_path_and_options(&self.path).0;
         Ok((path, read_bounded(path)?))
@@ -179,7 +176,6 @@ impl SystemFile {
     }
 
     /// Returns `text` without the values of this system's secret options.
-    #[doc(hidden)]
     pub fn hide_secrets(&self, text: &str) -> String {
         options::hide_secrets(&self.path, text)
     }

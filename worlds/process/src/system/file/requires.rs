@@ -60,7 +60,7 @@ impl Requires {
                 .stdin(Stdio::null());
             match python.output() {
                 Ok(output) if output.status.success() => {
-                    let names = String::from_utf8_lossy(&output.stdout).into_owned();
+                    let names = String::from_utf8_lossy_owned(output.stdout);
                     let modules = names
                         .split_whitespace()
                         .filter_map(|name| self.python.get_key_value(name));

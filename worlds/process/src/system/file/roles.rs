@@ -114,7 +114,7 @@ impl Roles {
     ///
     /// # Errors
     /// Returns an error if that leaves no node for the main role.
-    pub fn resize(&mut self, nodes: u16) -> Result<(), String> {
+    pub(crate) fn resize(&mut self, nodes: u16) -> Result<(), String> {
         let others = self.count_outside_main_role();
         let main = &mut self.roles[self.main];
         if others > 0 && nodes <= others {
@@ -150,17 +150,17 @@ impl Roles {
     }
 
     /// Returns the name of a node's role.
-    pub fn name_of(&self, node: NodeId) -> &str {
+    pub(crate) fn name_of(&self, node: NodeId) -> &str {
         &self.role_of(node).name
     }
 
     /// Returns true if clients connect to a node.
-    pub fn serves_clients(&self, node: NodeId) -> bool {
+    pub(crate) fn serves_clients(&self, node: NodeId) -> bool {
         self.role_of(node).serves_clients
     }
 
     /// Returns true if a fault may hit a node. `is_called` tests whether a name applies to the fault.
-    pub fn allows(&self, node: NodeId, is_called: impl Fn(&str) -> bool) -> bool {
+    pub(crate) fn allows(&self, node: NodeId, is_called: impl Fn(&str) -> bool) -> bool {
         let names = self.role_of(node).faults.as_ref();
         names.is_none_or(|names| names.iter().any(|name| is_called(name)))
     }

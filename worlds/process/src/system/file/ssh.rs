@@ -137,7 +137,7 @@ fn remote_directory(text: &str) -> Option<PathBuf> {
 /// Returns whether `ssh` can take a text only as a destination. It passes the user and the host to a shell in
 /// `ProxyCommand`, so they must not contain anything that a shell interprets, or look like an option.
 fn is_safe_destination(text: &str) -> bool {
-    let text = text.strip_prefix("ssh://").unwrap_or(text);
+    let text = text.trim_prefix("ssh://");
     let is_plain = |part: &str| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-:[]".contains(&byte);
         !part.is_empty() && !part.starts_with('-') && part.bytes().all(is_allowed)

@@ -117,7 +117,7 @@ impl Template {
     }
 
     /// Returns the first word.
-    pub fn program(&self) -> &str {
+    pub(crate) fn program(&self) -> &str {
         &self.0[0]
     }
 
@@ -127,7 +127,7 @@ impl Template {
     }
 
     /// Returns the words with the placeholders filled in. A list followed by `...` becomes one word for each node.
-    pub fn render(&self, values: &Values) -> Vec<OsString> {
+    pub(crate) fn render(&self, values: &Values) -> Vec<OsString> {
         let words = self.0.iter().flat_map(|word| match parse_template(word)[..] {
             [TemplatePart::List(list), TemplatePart::Text("...")] => values.expand_list(list),
             _ => vec![values.fill(word)],
@@ -138,7 +138,7 @@ impl Template {
 
 /// The addresses that other nodes use for a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub(crate) struct Place {
     /// The node.
     pub node: NodeId,
     /// The address on which it listens for peers. The next port is also its own, with another proxy.
@@ -149,7 +149,7 @@ pub struct Place {
 
 /// The values of the placeholders for one node.
 #[derive(Clone, Debug, Default)]
-pub struct Values {
+pub(crate) struct Values {
     own: BTreeMap<String, String>,
     /// The name of the node's role.
     role: String,
@@ -167,7 +167,7 @@ impl Values {
     }
 
     /// Returns the values for a node that we start, which serves clients at `client`.
-    pub fn of_node(node: NodeId, (folder, data): (&Path, &Path), client: SocketAddr, nodes: &[Place]) -> Self {
+    pub(crate) fn of_node(node: NodeId, (folder, data): (&Path, &Path), client: SocketAddr, nodes: &[Place]) -> Self {
         let all = |of: fn(&Place) -> SocketAddr| {
             let pairs = nodes.iter().map(|place| format!("{}={}", place.node, of(place)));
             pairs.collect::<Vec<_>>().join(",")
@@ -194,7 +194,7 @@ impl Values {
     }
 
     /// Returns the values for a running node that serves clients at `client`. It has no data directory and no proxy.
-    pub fn of_endpoint(node: NodeId, folder: &Path, client: &str) -> Self {
+    pub(crate) fn of_endpoint(node: NodeId, folder: &Path, client: &str) -> Self {
         let (host, port) = client.rsplit_once(':').unwrap_or((client, ""));
         let mut values = Self::default();
         values.extend([
@@ -250,7 +250,7 @@ impl Values {
     }
 
     /// Fills in the placeholders of a text; those without a value become empty.
-    pub fn fill(&self, text: &str) -> String {
+    pub(crate) fn fill(&self, text: &str) -> String {
         let filled = parse_template(text).into_iter().map(|part| match part {
             TemplatePart::Text(text) | TemplatePart::Unclosed(text) => text.to_owned(),
             TemplatePart::Placeholder(name) => self.own.get(name).cloned().unwrap_or_default(),

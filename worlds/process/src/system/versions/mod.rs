@@ -29,14 +29,14 @@ const NEAR_MAX: usize = 12;
 
 /// Returns the version number in `text`: `3.6.17` or `v3.6.17`.
 pub fn version(text: &str) -> Option<&str> {
-    let number = text.strip_prefix('v').unwrap_or(text);
+    let number = text.trim_prefix('v');
     let parts: Vec<&str> = number.split('.').collect();
     let is_number = |part: &&str| !part.is_empty() && part.len() < 6 && part.bytes().all(|byte| byte.is_ascii_digit());
     (parts.len() == 3 && parts.iter().all(is_number)).then_some(number)
 }
 
 /// Returns whether `version` is at least the given one.
-pub fn is_at_least(version: &str, [major, minor]: [u32; 2]) -> bool {
+pub(crate) fn is_at_least(version: &str, [major, minor]: [u32; 2]) -> bool {
     let mut parts = version.split('.').map_while(|part| part.parse::<u32>().ok());
     (parts.next(), parts.next()) >= (Some(major), Some(minor))
 }
@@ -252,7 +252,7 @@ impl Versions {
             .stdin(Stdio::null())
             .stderr(Stdio::null())
             .output();
-        let listed = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
+        let listed = output.map(|output| String::from_utf8_lossy_owned(output.stdout));
         let listed = listed.unwrap_or_default();
         let all: Vec<&str> = listed.split_whitespace().skip(1).filter_map(self::version).collect();
         let begin = version.rsplit_once('.').map_or("", |(begin, _)| begin);

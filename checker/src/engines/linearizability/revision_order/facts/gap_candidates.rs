@@ -11,7 +11,7 @@ use crate::spec::etcd_kv::{Request, Txn};
 
 /// The keys that a request may put, those that it may delete, and those that it puts in any case: a bit for each.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct WriteFootprint {
+pub(crate) struct WriteFootprint {
     pub puts: u64,
     pub deletes: u64,
     pub(super) certain: u64,
@@ -149,7 +149,7 @@ impl<'a> KeyObservations<'a> {
     }
 
     /// Returns true if a filler can have filled a gap, whatever the state.
-    pub fn can_fill(&self, frame: &ForcedOrder<'_>, filler: u32, gap: usize) -> bool {
+    pub(crate) fn can_fill(&self, frame: &ForcedOrder<'_>, filler: u32, gap: usize) -> bool {
         frame.real_time_allows(filler, &frame.gaps[gap]) && self.can_produce_state(frame, filler, gap)
     }
 
@@ -188,7 +188,7 @@ impl<'a> KeyObservations<'a> {
     }
 
     /// Returns true if a key can have been changed in a gap.
-    pub fn may_change(&self, key: u32, gap: usize) -> bool {
+    pub(crate) fn may_change(&self, key: u32, gap: usize) -> bool {
         !self.is_untouched(key, self.gaps[gap])
             && self.unchanged[gap].binary_search(&key).is_err()
             && self
@@ -232,7 +232,7 @@ impl<'a> KeyObservations<'a> {
     }
 
     /// Returns the keys that a transaction may change.
-    pub fn key_ids_changed_by(&self, txn: &Txn) -> Vec<u32> {
+    pub(crate) fn key_ids_changed_by(&self, txn: &Txn) -> Vec<u32> {
         let mut spans = Vec::new();
         txn.for_each_request(&mut |request| spans.extend(request.key_range().filter(|_| request.range().is_none())));
         self.key_ids_in_spans(spans)

@@ -15,12 +15,12 @@ use super::{ForcedOrder, IsKeyUnchanged};
 use crate::engines::linearizability::FastHashMap;
 use crate::spec::etcd_kv::{Answer, Compare, Comparison, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet, is_in_range};
 
-pub use gap_candidates::WriteFootprint;
-pub use required_state::{KeyAspect, KeyMismatch, NextReadValue, RequiredChanges};
+pub(crate) use gap_candidates::WriteFootprint;
+pub(crate) use required_state::{KeyAspect, KeyMismatch, NextReadValue, RequiredChanges};
 
 /// The state of a key at a revision, as a response shows it.
 #[derive(Clone, Copy, Debug)]
-pub struct KeyObservation<'a> {
+pub(crate) struct KeyObservation<'a> {
     pub revision: u64,
     /// Position in the forced order of the response that shows it.
     pub at: u32,
@@ -29,7 +29,7 @@ pub struct KeyObservation<'a> {
 
 /// The state of a key in a [`KeyObservation`].
 #[derive(Clone, Copy, Debug)]
-pub enum KeyState<'a> {
+pub(crate) enum KeyState<'a> {
     /// It was changed to this value, or deleted.
     Changed(Option<&'a Value>),
     /// It was changed, and kept its value.
@@ -42,7 +42,7 @@ pub enum KeyState<'a> {
 
 impl<'a> KeyObservation<'a> {
     /// Returns the value that the key was read with.
-    pub fn value(&self) -> Option<&'a Value> {
+    pub(crate) fn value(&self) -> Option<&'a Value> {
         match self.what {
             KeyState::Here(value, _) => value,
             _ => None,
@@ -50,7 +50,7 @@ impl<'a> KeyObservation<'a> {
     }
 
     /// Returns the mod revision that the key was read with.
-    pub fn mod_revision(&self) -> Option<u64> {
+    pub(crate) fn mod_revision(&self) -> Option<u64> {
         match self.what {
             KeyState::Here(_, kv) => kv?.modified,
             _ => None,
@@ -60,7 +60,7 @@ impl<'a> KeyObservation<'a> {
 
 /// A read of an earlier revision than the request's own.
 #[derive(Debug)]
-pub struct HistoricalRead {
+pub(crate) struct HistoricalRead {
     pub revision: u64,
     /// Position of the request in the forced order.
     pub at: u32,
@@ -70,7 +70,7 @@ pub struct HistoricalRead {
 
 /// All facts, by key.
 #[derive(Debug, Default)]
-pub struct KeyObservations<'a> {
+pub(crate) struct KeyObservations<'a> {
     pub keys: Vec<&'a Key>,
     numbers: FastHashMap<&'a Key, u32>,
     /// The facts about each key, by revision.
@@ -120,10 +120,10 @@ struct ResponseRevision {
 }
 
 /// Up to this many keys, each is checked: whether a range lacks it, and whether it can still become what is read next.
-pub const FEW_KEYS: usize = 64;
+pub(crate) const FEW_KEYS: usize = 64;
 
 impl<'a> KeyObservations<'a> {
-    pub fn new(frame: &ForcedOrder<'a>, unchanged: &IsKeyUnchanged<'_>) -> Self {
+    pub(crate) fn new(frame: &ForcedOrder<'a>, unchanged: &IsKeyUnchanged<'_>) -> Self {
         let mut facts = Self {
             gaps: frame.gaps.iter().map(|gap| gap.revision).collect(),
             ..Self::default()
@@ -216,7 +216,7 @@ impl<'a> KeyObservations<'a> {
         number
     }
 
-    pub fn find_key_id(&self, key: &Key) -> Option<u32> {
+    pub(crate) fn find_key_id(&self, key: &Key) -> Option<u32> {
         self.numbers.get(key).copied()
     }
 
@@ -386,13 +386,13 @@ impl<'a> KeyObservations<'a> {
     }
 
     /// Returns the next fact about a key, at this revision or later.
-    pub fn next_observation(&self, key: u32, revision: u64) -> Option<&KeyObservation<'a>> {
+    pub(crate) fn next_observation(&self, key: u32, revision: u64) -> Option<&KeyObservation<'a>> {
         let of = &self.of[key as usize];
         of.get(of.partition_point(|fact| fact.revision < revision))
     }
 
     /// Returns the last revision up to this one at which answers before a position determine the whole key, or 1.
-    pub fn last_determined_revision(&self, key: u32, revision: u64, position: usize, has_numbers: bool) -> u64 {
+    pub(crate) fn last_determined_revision(&self, key: u32, revision: u64, position: usize, has_numbers: bool) -> u64 {
         let of = &self.of[key as usize];
         let until = of.partition_point(|fact| fact.revision <= revision);
         let has_all = |kv: &Kv| {
@@ -416,11 +416,11 @@ impl<'a> KeyObservations<'a> {
     }
 
     /// Returns the keys that a request concerns.
-    pub fn accessed_key_ids(&self, txn: &Txn) -> Vec<u32> {
+    pub(crate) fn accessed_key_ids(&self, txn: &Txn) -> Vec<u32> {
         self.key_ids_in_spans(txn.key_ranges())
     }
 
-    pub fn key_ids_in_spans(&self, spans: Vec<(&Key, Option<&Key>)>) -> Vec<u32> {
+    pub(crate) fn key_ids_in_spans(&self, spans: Vec<(&Key, Option<&Key>)>) -> Vec<u32> {
         let mut found = Vec::new();
         for (first, end) in spans {
             match end {
@@ -432,7 +432,7 @@ impl<'a> KeyObservations<'a> {
     }
 
     /// Returns true if the responses before a gap determine the whole state there, whatever fills the gaps before it.
-    pub fn determines_state_before(&self, gap: usize, frame: &ForcedOrder<'_>) -> bool {
+    pub(crate) fn determines_state_before(&self, gap: usize, frame: &ForcedOrder<'_>) -> bool {
         let before = self.gaps[gap] - 1;
         let at = frame.gaps[gap].at;
         (0..self.keys.len() as u32)

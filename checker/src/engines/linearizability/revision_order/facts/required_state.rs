@@ -10,7 +10,7 @@ use crate::spec::etcd_kv::{EtcdKv, Kv};
 
 /// The value that a key is read with next.
 #[derive(Debug)]
-pub struct NextReadValue<'a> {
+pub(crate) struct NextReadValue<'a> {
     /// This applies to revisions after `after`, up to `until`.
     after: u64,
     until: u64,
@@ -21,7 +21,7 @@ pub struct NextReadValue<'a> {
 
 /// The reason why a key does not fit.
 #[derive(Clone, Copy, Debug)]
-pub enum KeyMismatch<'f> {
+pub(crate) enum KeyMismatch<'f> {
     /// No operation is left that puts the value that it is read with next.
     Source(&'f NextReadValue<'f>),
     /// It was changed too few or too many times since it was created.
@@ -32,7 +32,7 @@ pub enum KeyMismatch<'f> {
 
 /// The part of a key's state that matters, from the least to all of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum KeyAspect {
+pub(crate) enum KeyAspect {
     /// It exists, and must not.
     Gone,
     /// It does not exist, and must.
@@ -56,7 +56,7 @@ struct VersionCount {
 
 /// The changes that a gap must make to the keys as they are before it, since no later gap can.
 #[derive(Clone, Debug, Default)]
-pub struct RequiredChanges<'f> {
+pub(crate) struct RequiredChanges<'f> {
     puts: u64,
     deletes: u64,
     kept: u64,
@@ -67,7 +67,7 @@ pub struct RequiredChanges<'f> {
 }
 
 impl RequiredChanges<'_> {
-    pub fn is_met_by(&self, filler: u32, reach: WriteFootprint) -> bool {
+    pub(crate) fn is_met_by(&self, filler: u32, reach: WriteFootprint) -> bool {
         let puts = |due: &&NextReadValue<'_>| due.writers.iter().any(|(writer, _)| *writer == filler);
         self.dues.iter().all(puts)
             && self.puts & !reach.puts == 0
@@ -139,7 +139,12 @@ impl<'a> KeyObservations<'a> {
     }
 
     /// Returns the changes that a gap must make to the keys. If there are many keys, nothing is known.
-    pub fn required_changes(&self, state: &EtcdKv, gap: usize, used: &BTreeMap<u32, usize>) -> RequiredChanges<'_> {
+    pub(crate) fn required_changes(
+        &self,
+        state: &EtcdKv,
+        gap: usize,
+        used: &BTreeMap<u32, usize>,
+    ) -> RequiredChanges<'_> {
         let mut needed = RequiredChanges::default();
         if self.keys.len() > FEW_KEYS {
             return needed;
@@ -200,7 +205,7 @@ impl<'a> KeyObservations<'a> {
     }
 
     /// Returns why a key does not fit in a state whose newest revision is that of a gap; `None` if it fits.
-    pub fn find_key_mismatch(
+    pub(crate) fn find_key_mismatch(
         &self,
         key: u32,
         state: &EtcdKv,

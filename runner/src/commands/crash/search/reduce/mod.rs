@@ -95,7 +95,7 @@ pub(super) struct Reduction<'a, R> {
 }
 
 impl<'a, R: Recoveries> Reduction<'a, R> {
-    pub fn new(recoveries: &'a mut R, deadline: Instant) -> Self {
+    pub(crate) fn new(recoveries: &'a mut R, deadline: Instant) -> Self {
         Self { recoveries, deadline }
     }
 
@@ -104,7 +104,7 @@ impl<'a, R: Recoveries> Reduction<'a, R> {
     }
 
     /// Keeps on the disks whatever the failure does not need to lose.
-    pub async fn reduce_loss(&mut self, mut failed: FailedState) -> anyhow::Result<FailedState> {
+    pub(crate) async fn reduce_loss(&mut self, mut failed: FailedState) -> anyhow::Result<FailedState> {
         failed = self.narrow_to_one_node(failed).await?;
 
         // A state that a common file system can produce is worth more than a smaller one that it cannot.
@@ -194,7 +194,7 @@ impl<'a, R: Recoveries> Reduction<'a, R> {
 
     /// Bisects for an earlier position at which the same loss fails. The last operation before the crash is then one that
     /// the failure needs, and the explanation can name it.
-    pub async fn bisect_crash_position(&mut self, mut failed: FailedState) -> anyhow::Result<FailedState> {
+    pub(crate) async fn bisect_crash_position(&mut self, mut failed: FailedState) -> anyhow::Result<FailedState> {
         let level = if failed.is_possible_on_ext4() {
             Level::Ext4
         } else {

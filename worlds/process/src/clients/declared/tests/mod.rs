@@ -1,5 +1,6 @@
 mod conversations;
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -348,10 +349,8 @@ fn arbitrary_text_round_trips_through_templates_and_rules() {
             .request
             .render(&arguments)
             .unwrap();
-        assert!(
-            matches!(command, Request::Resp(words) if words == ["SET", &key, &value]),
-            "seed {seed}"
-        );
+        assert_matches!(command, Request::Resp(words) if words == ["SET", &key, &value],
+            "seed {seed}");
 
         let response = Response::new(Status::Http(200), &json!({ &key: value }).to_string());
         let result = http
@@ -394,10 +393,7 @@ fn resp_parser_consumes_only_whole_responses() {
     for seed in 0..2_000 {
         let text = random_text(&mut ChaCha8Rng::seed_from_u64(seed));
         if let Ok(Some((_, length))) = parse_reply(text.as_bytes()) {
-            assert!(
-                matches!(parse_reply(&text.as_bytes()[..length - 1]), Ok(None)),
-                "seed {seed}"
-            );
+            assert_matches!(parse_reply(&text.as_bytes()[..length - 1]), Ok(None), "seed {seed}");
         }
 
         let bulk = format!("${}\r\n{text}\r\n", text.len());
