@@ -367,6 +367,14 @@ mod tests {
     }
 
     #[test]
+    fn follower_needs_no_snapshot_after_its_first_append_times_out() {
+        for seed in [120, 2_487, 2_885, 3_985] {
+            let (outcome, _) = run(seed, Defects::new()).expect("runs");
+            assert_eq!(outcome.violations, [""; 0], "seed {seed}");
+        }
+    }
+
+    #[test]
     fn finds_fixed_append_deadline_defect() {
         let stalls = |seed| {
             let (outcome, _) = run(seed, [Defect::FixedAppendDeadline].into()).expect("runs");

@@ -67,7 +67,7 @@ impl From<CallError> for SnapshotError {
 }
 
 impl<E: Env> Channel<E> {
-    pub fn new(
+    pub(crate) fn new(
         env: E,
         target: MemberId,
         heartbeat: Duration,
@@ -89,7 +89,7 @@ impl<E: Env> Channel<E> {
 
     /// Sends a heartbeat. It is repeated while its response is pending and `is_leader` holds, so that a slow member
     /// does not start an election. A response after the election timeout would no longer extend the leader's lease.
-    pub async fn send_heartbeat(
+    pub(crate) async fn send_heartbeat(
         &mut self,
         body: Bytes,
         is_leader: impl Fn() -> bool + Send + Sync,
@@ -121,9 +121,12 @@ impl<E: Env> Channel<E> {
     }
 
     /// Sends entries, in pieces if the link needs that.
-    pub async fn append(&mut self, body: Bytes) -> Result<Bytes, CallError> {
-        if body.len() <= self.piece_bytes() {
-            return self.paced_call(wire::APPEND, body.len(), body).await;
+    pub(crate) async fn append(&mut self, body: Bytes) -> Result<Bytes, CallError> {
+        while body.len() <= self.piece_bytes() {
+            match self.paced_call(wire::APPEND, body.len(), body.clone()).await {
+                Err(_) if self.is_worth_repeating() => {}
+                response => return response,
+            }
         }
         if self.whole_timeout_factor.is_none() {
             match Box::pin(self.append_in_pieces(&body)).await {
@@ -135,7 +138,7 @@ impl<E: Env> Channel<E> {
     }
 
     /// Planted defect `fixed-append-deadline`: sends entries in one call, whose timeout ignores their size.
-    pub async fn append_with_fixed_deadline(&mut self, body: Bytes) -> Result<Bytes, CallError> {
+    pub(crate) async fn append_with_fixed_deadline(&mut self, body: Bytes) -> Result<Bytes, CallError> {
         self.call(wire::APPEND, body, timeout_min(self.heartbeat)).await
     }
 
@@ -180,7 +183,11 @@ impl<E: Env> Channel<E> {
 
     /// Sends a snapshot piece by piece, and asks the receiver to install it. An interrupted transfer resumes where it
     /// stopped, because the receiver says where the next piece begins. Returns the receiver's vote.
-    pub async fn send_snapshot(&mut self, vote: Vote, snapshot: &StoredSnapshot<E>) -> Result<Vote, SnapshotError> {
+    pub(crate) async fn send_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: &StoredSnapshot<E>,
+    ) -> Result<Vote, SnapshotError> {
         // A receiver with a full disk fails every time, so the attempts become rarer.
         if self.interrupted_snapshots > 1 {
             E::Runtime::sleep(self.heartbeat * (1 << self.interrupted_snapshots.min(7))).await;
@@ -257,9 +264,15 @@ impl<E: Env> Channel<E> {
     ) -> Result<Option<A>, CallError> {
         match self.paced_call(method, bytes, body).await {
             Ok(response) => decode(method, &response).map(Some),
-            Err(_) if !self.timeouts.is_multiple_of(TIMEOUTS_MAX) => Ok(None),
+            Err(_) if self.is_worth_repeating() => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns true if the last call timed out, but may only have needed a longer timeout. If openraft saw that error, it
+    /// could purge the entries that a slow member lacks, and that member would then need a whole snapshot.
+    fn is_worth_repeating(&self) -> bool {
+        !self.timeouts.is_multiple_of(TIMEOUTS_MAX)
     }
 
     /// Makes a call with a payload of `bytes`, and adapts the pace to its outcome.
