@@ -2,6 +2,7 @@
 //! recover.
 
 use tribunal_env::{Env, Transport as _};
+use tribunal_history::evidence::Ballot;
 use tribunal_history::{LogIndex, MemberId, Term};
 
 use super::machine::to_raft_snapshot;
@@ -46,13 +47,14 @@ impl<E: Env> OpenedStorage<E> {
             (Some(folder), watermark)
         };
         let covered_before = watermark.as_ref().map_or(0, |watermark| watermark.reached().covered);
-        let (wal, image) = if settings.detects_log_loss() {
+        let (wal, mut image) = if settings.detects_log_loss() {
             Wal::open_watched(env, wal_settings, watermark).await?
         } else {
             Wal::open(env, wal_settings).await?
         };
         let snapshots = SnapshotStore::open(env).await?;
-        let covered = snapshot_last_index(&snapshots)?;
+        let snapshot_end = snapshot_last_entry(&snapshots)?;
+        let covered = snapshot_end.map(|(index, _)| index);
         let corrupt = |what: &str| WalError::Corrupt {
             path: wal::FOLDER.to_owned(),
             offset: 0,
@@ -74,6 +76,15 @@ impl<E: Env> OpenedStorage<E> {
             .into());
         }
         let is_new = image.vote.is_none() && last.is_none();
+
+        // A restored member has entries of a term in which it never voted. Its first election must be for a later one.
+        if let (None, Some((_, term @ Term(1..)))) = (image.vote, snapshot_end) {
+            image.vote = Some(Ballot {
+                term,
+                voted_for: MemberId(0),
+                committed: false,
+            });
+        }
         Ok(Self {
             folder,
             wal,
@@ -86,7 +97,7 @@ impl<E: Env> OpenedStorage<E> {
 }
 
 /// Returns the newest snapshot's last entry, which must be the one in its name.
-fn snapshot_last_index<E: Env>(snapshots: &SnapshotStore<E>) -> Result<Option<LogIndex>, WalError> {
+fn snapshot_last_entry<E: Env>(snapshots: &SnapshotStore<E>) -> Result<Option<(LogIndex, Term)>, WalError> {
     let Some(stored) = snapshots.current() else {
         return Ok(None);
     };
@@ -103,7 +114,7 @@ fn snapshot_last_index<E: Env>(snapshots: &SnapshotStore<E>) -> Result<Option<Lo
             what: format!("it is another snapshot, which ends with entry {}", last_entry.0),
         });
     }
-    Ok(last.map(|last| LogIndex(last.index)))
+    Ok(last.and(Some(last_entry)))
 }
 
 impl NodeSettings {
