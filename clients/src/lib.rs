@@ -3,6 +3,10 @@
 //! Each client is an [`Api`] behind a cargo feature. It turns the requests of the client protocol into calls to the
 //! server, and never retries one. Its caller applies all timeouts.
 #![doc(hidden)]
+#![cfg_attr(
+    not(all(feature = "postgres", feature = "mysql", feature = "s3")),
+    allow(dead_code, unused_imports, reason = "the other clients use the rest")
+)]
 #![expect(
     clippy::disallowed_methods,
     reason = "these clients talk to real servers, in real time"

@@ -1,7 +1,7 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(
     not(feature = "bundled"),
-    allow(dead_code, reason = "campaigns and simulations use the rest")
+    allow(dead_code, unreachable_pub, reason = "campaigns and simulations use the rest")
 )]
 
 mod backend;
