@@ -47,7 +47,11 @@ impl SlowStart {
 
         let tribunal = Command::new(program())
             .args(command.split(' '))
-            .arg("--system=store.toml")
+            .arg(if command == "doctor" {
+                "store.toml"
+            } else {
+                "--system=store.toml"
+            })
             .current_dir(&directory)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

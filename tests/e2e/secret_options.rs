@@ -118,14 +118,14 @@ fn doctor_omits_password_and_excluded_kill() {
     let project = Project::new();
     assert!(
         project
-            .expect(1, "doctor SYSTEM")
+            .expect(1, &format!("doctor store.toml:password={PASSWORD}"))
             .contains("an acknowledged write is missing")
     );
 
     project.write("store.toml", &format!("nemesis.exclude = ['kill:all']{SYSTEM}"));
     assert!(
         project
-            .expect(0, "doctor SYSTEM")
+            .expect(0, &format!("doctor store.toml:password={PASSWORD}"))
             .contains("kill:all rules out a kill of n1")
     );
 }

@@ -103,7 +103,7 @@ fn missing_fuse_fails_campaign_and_doctor_unless_allowed() {
     if !has_fuse() {
         return;
     }
-    let runs = "[[runs]]\nsystem = 'store.toml'\nfaults = 'fault.toml'\ntime-limit = '4s'\nrate = 40\nmin-ok = 0\n\
+    let runs = "[[runs]]\nsystem = 'store.toml'\nnemesis = 'fault.toml'\ntime-limit = '4s'\nrate = 40\nmin-ok = 0\n\
                 op-timeout = '10s'\nno-sensitivity = true\n";
     for (name, more, expected, sentence) in [
         ("strict", "", 3, "volatile disk, which is unavailable"),
