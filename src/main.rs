@@ -1,8 +1,7 @@
 //! The `tribunal` command.
 
-/// A simulation allocates constantly, and the system's allocator takes a fifth of its time. `Cargo.toml` selects
-/// mimalloc 2 without huge pages. With version 3 or huge pages, the kernel clears 2 MB for each buffer of a starting
-/// node, which is slower.
+/// A simulation allocates constantly, and the system's allocator takes a fifth of its time. `Cargo.toml` turns off
+/// huge pages, for which the kernel would clear 2 MB for each buffer of a starting node.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

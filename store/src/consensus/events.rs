@@ -24,7 +24,7 @@ struct ReportedState {
 impl<E: Env> Node<E> {
     /// Calls `report` with a line for each change of leader, members or snapshot, until consensus ends.
     pub async fn follow(&self, mut report: impl FnMut(String)) {
-        let mut metrics = self.raft().server_metrics();
+        let mut metrics = self.inner.server_changes.clone();
         let mut before = ReportedState::default();
         loop {
             let now = self.current_state();
@@ -41,7 +41,7 @@ impl<E: Env> Node<E> {
 
     /// Counts leaders and records evidence of roles, from openraft's metrics: short-lived roles may be missing.
     pub(super) async fn record_roles(self) {
-        let mut metrics = self.inner.raft.server_metrics();
+        let mut metrics = self.inner.server_changes.clone();
         let mut before = None;
         let mut led_term = None;
         loop {

@@ -43,6 +43,7 @@ mod peer;
 mod progress;
 mod raft_config;
 mod requests;
+mod server_changes;
 mod settings;
 mod storage;
 mod types;

@@ -32,6 +32,7 @@ use super::requests::lease::{LeaseDeadlines, LeaseQuery};
 use super::requests::limits::PendingWrites;
 use super::requests::quota::AlarmSlot;
 use super::requests::read::PendingReads;
+use super::server_changes::{self, ServerChanges};
 use super::settings::{NodeSettings, StartError};
 use super::storage::log::LogStore;
 use super::storage::machine::Machine;
@@ -67,6 +68,7 @@ pub(super) struct NodeState<E: Env> {
     pub(super) own: MemberId,
     cluster: u64,
     pub(super) raft: Raft<Types<E>, Machine<E>>,
+    pub(super) server_changes: ServerChanges<E>,
     pub(super) log: LogStore<E>,
     pub(super) machine: Machine<E>,
     pub(super) reads: Arc<PendingReads>,
@@ -266,6 +268,7 @@ impl<E: Env> Node<E> {
                 cluster: identity.cluster,
                 env,
                 own,
+                server_changes: server_changes::watch(&raft),
                 raft,
                 log,
                 machine,
@@ -348,7 +351,7 @@ impl<E: Env> Node<E> {
 
     async fn wait_for_fatal_error(&self) -> String {
         let wal = self.inner.log.wal().clone();
-        let mut metrics = self.inner.raft.server_metrics();
+        let mut metrics = self.inner.server_changes.clone();
         let stopped = async move { while metrics.changed().await.is_ok() {} };
         let first = E::Runtime::select2(wal.failed(), stopped).await;
         match (first, self.inner.log.wal().failure()) {

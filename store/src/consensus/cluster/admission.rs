@@ -191,7 +191,7 @@ impl<E: Env> Node<E> {
         let election = self.inner.settings.election;
         let founds = self.inner.settings.joining.is_none();
         let grace_period_end = self.now() + FOUNDER_WAIT_ELECTIONS * election;
-        let mut metrics = self.raft().server_metrics();
+        let mut metrics = self.inner.server_changes.clone();
         let mut results = HandshakeResults::default();
         while !self.has_refused() {
             let others = self.other_members(&results);

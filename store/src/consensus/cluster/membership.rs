@@ -370,7 +370,7 @@ impl<E: Env> Node<E> {
 
     /// Follows the membership: tells the transport the members' URLs, and exchanges member info.
     pub(in crate::consensus) async fn watch_membership_changes(self) {
-        let mut metrics = self.raft().server_metrics();
+        let mut metrics = self.inner.server_changes.clone();
         let mut known = BTreeMap::<u64, Vec<String>>::new();
         loop {
             let membership = Arc::clone(&metrics.borrow_and_update().membership_config);
