@@ -230,7 +230,7 @@ fn simulation_adds_and_removes_members() {
 #[test]
 fn survives_power_failure_during_torn_log_repair() {
     let summary = passing_sweep_summary(&[
-        "--seeds=1..1",
+        "--seeds=12..12",
         "--nodes=3",
         "--time-limit=15s",
         "--nemesis=crash-at-point",

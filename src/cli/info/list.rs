@@ -51,6 +51,7 @@ enum ListTopic {
     /// Values of `check --spec`
     Specifications,
     /// Values of --consistency
+    #[value(alias = "models")]
     Consistency,
     /// Values of --system, with what each needs
     Systems,
