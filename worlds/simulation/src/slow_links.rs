@@ -344,7 +344,10 @@ mod tests {
 
     #[test]
     fn writes_succeed_with_latency_just_below_election_timeout() {
-        for writer in 0..3 {
+        for (seed, writer) in [1, 3]
+            .into_iter()
+            .flat_map(|seed| [0, 1, 2].map(|writer| (seed, writer)))
+        {
             let plan = ScenarioPlan {
                 nodes: 3,
                 bytes_per_second: 1 << 20,
@@ -357,11 +360,11 @@ mod tests {
                 has_short_log: false,
                 restarts_leader: false,
             };
-            let (outcome, _) = run_plan(&plan, 1, Defects::new()).expect("runs");
+            let (outcome, _) = run_plan(&plan, seed, Defects::new()).expect("runs");
             assert_eq!(
                 (outcome.violations, outcome.written),
                 (Vec::new(), 5 + 3),
-                "through node {writer}"
+                "seed {seed}, through node {writer}"
             );
         }
     }

@@ -188,10 +188,25 @@ impl<E: Env> Node<E> {
     /// round trips, that is true most of the time, and a follower that tries once in each round trip can be rejected
     /// every time.
     pub(in crate::consensus) async fn wait_for_quorum_contact(&self, began: Duration, deadline: Duration) -> bool {
-        self.leader() == Some(self.id())
-            && self
-                .pause_before_retry(deadline.min(began + self.inner.settings.election))
-                .await
+        if self.leader() != Some(self.id()) {
+            return false;
+        }
+
+        // After a response, the leader may accept writes for less time than the pause takes.
+        let mut metrics = self.raft().metrics();
+        let before = metrics.borrow_and_update().last_quorum_acked;
+        let responded = async {
+            while metrics.changed().await.is_ok() {
+                if metrics.borrow_and_update().last_quorum_acked != before {
+                    return true;
+                }
+            }
+            false
+        };
+        let pause = self.pause_before_retry(deadline.min(began + self.inner.settings.election));
+        match E::Runtime::select2(pause, Box::pin(responded)).await {
+            Select2::First(goes_on) | Select2::Second(goes_on) => goes_on,
+        }
     }
 
     /// Proposes a command on this member, which believes that it is the leader.
