@@ -197,11 +197,9 @@ impl ReportingNode<'_> {
         }
     }
 
+    /// A leader may stand too: it steps down if a transfer of its leadership does not complete in time.
     fn explain_candidacy(&self, term: Term) -> Result<Explanation, Mismatch> {
         let node = self.node;
-        if let Some(leads) = node.leads {
-            return Err(Mismatch::LeaderStartedElection { term: leads });
-        }
         if term.0 != node.term().0 + 1 {
             return Err(Mismatch::WrongElectionTerm { term: node.term() });
         }

@@ -25,8 +25,6 @@ pub(super) enum Mismatch {
     FollowedNonLeader { name: String, term: Term },
     #[error("{name} was not a candidate in term {term}")]
     VotedForNonCandidate { name: String, term: Term },
-    #[error("it is the leader of term {term}, and a leader does not start an election")]
-    LeaderStartedElection { term: Term },
     #[error("its last vote was in term {term}, so its next election must be in the following term")]
     WrongElectionTerm { term: Term },
     #[error("it is not a voter")]
