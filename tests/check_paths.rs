@@ -9,11 +9,9 @@ use std::fs::{self, File};
 use std::io::Cursor;
 use std::path::{Path, PathBuf};
 
+use tribunal_check::{CheckEvent, CheckMonitor, CheckRequest, ExportFormat, HistoryCheck, HistoryInput, mapping};
 use tribunal_checker::{Consistency, Options};
-use tribunal_runner::check::{
-    CheckEvent, CheckMonitor, CheckRequest, ExportFormat, HistoryCheck, HistoryInput, mapping,
-};
-use tribunal_runner::outcome::{EXIT_USAGE, exit_code};
+use tribunal_harness::verdict::outcome::{EXIT_USAGE, exit_code};
 
 const EXIT_INCONCLUSIVE: u8 = 2;
 

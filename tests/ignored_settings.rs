@@ -5,9 +5,10 @@ use std::fs;
 use std::process::Command;
 
 use tempfile::{TempDir, tempdir};
+use tribunal_harness::config::RunConfig;
+use tribunal_harness::config::resolve::ignored::FileKeys;
 use tribunal_history::{Manifest, Record as _};
-use tribunal_runner::ignored::FileKeys;
-use tribunal_runner::{Registry, RunConfig};
+use tribunal_runner::Registry;
 use tribunal_world_process::{SystemFile, try_own_disks};
 
 use crate::support::{program, skip};

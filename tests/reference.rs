@@ -88,8 +88,8 @@ fn every_key_is_described() {
             }
         }
     }
-    check("", &tribunal_runner::schema::system());
-    check("", &tribunal_runner::schema::campaign());
+    check("", &tribunal_harness::config::schema::system());
+    check("", &tribunal_batch::campaigns::schema());
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use tempfile::TempDir;
-use tribunal_runner::RunConfig;
+use tribunal_harness::config::RunConfig;
 
 use crate::support;
 

@@ -9,9 +9,9 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Map, Value, json};
+use tribunal_check::{CheckRequest, HistoryCheck, HistoryInput, mapping};
 use tribunal_checker::Options;
 use tribunal_history::report::RunOutcome;
-use tribunal_runner::check::{CheckRequest, HistoryCheck, HistoryInput, mapping};
 
 /// What the store offers. Except in `Plain`, only one column shows the planted error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

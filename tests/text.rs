@@ -10,11 +10,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use tribunal_harness::backend::process::reproduce;
 use tribunal_history::{NodeId, Record as _, Report};
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::etcdserverpb::request_op::Request;
 use tribunal_reports::{fenced, json, markdown, printed, shell_word, visible};
-use tribunal_runner::reproduce;
 use tribunal_workload::Call;
 
 /// Strings with a special meaning to a terminal, a CI service, Markdown, HTML, XML or a shell.

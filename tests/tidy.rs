@@ -9,15 +9,67 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The crates of the workspace that each crate may depend on, as drawn in `docs/internals/architecture.md`.
-const ARROWS: [(&str, &[&str]); 23] = [
+const ARROWS: [(&str, &[&str]); 27] = [
     ("testing", &[]),
+    (
+        "batch",
+        &[
+            "checker",
+            "clients",
+            "crash",
+            "harness",
+            "history",
+            "nemesis",
+            "reports",
+            "runner",
+            "store",
+            "workload",
+            "world-process",
+            "world-simulation",
+        ],
+    ),
     (
         "runner",
         &[
             "checker",
             "clients",
+            "crash",
             "env",
             "exploration",
+            "harness",
+            "history",
+            "maelstrom",
+            "nemesis",
+            "proto",
+            "reports",
+            "simulation",
+            "store",
+            "workload",
+            "world",
+            "world-process",
+            "world-simulation",
+        ],
+    ),
+    ("check", &["checker", "harness", "history", "reports", "workload"]),
+    (
+        "crash",
+        &[
+            "checker",
+            "clients",
+            "harness",
+            "history",
+            "nemesis",
+            "reports",
+            "workload",
+            "world-process",
+        ],
+    ),
+    (
+        "harness",
+        &[
+            "checker",
+            "clients",
+            "env",
             "history",
             "maelstrom",
             "nemesis",
@@ -106,27 +158,27 @@ const REAL_WORLD: &[&str] = &[
     "worlds/process/src/",
     "worlds/maelstrom/src/",
     "src/cli/",
-    "runner/src/commands/bench.rs",
-    "runner/src/batch/executor/mod.rs",
-    "runner/src/commands/campaigns/command.rs",
-    "runner/src/commands/crash/",
-    "runner/src/commands/doctor/",
-    "runner/src/commands/explore/",
-    "runner/src/backend/files.rs",
-    "runner/src/checks/replica_dumps.rs",
-    "runner/src/config/extensions/",
-    "runner/src/commands/quorum/",
-    "runner/src/commands/search/",
-    "runner/src/commands/shrink/processes.rs",
-    "runner/src/commands/shrink/tries.rs",
-    "runner/src/commands/shrink/walk.rs",
-    "runner/src/commands/sweep/",
-    "runner/src/execution/tour/",
-    "runner/src/execution/triggers/live_tour.rs",
-    "runner/src/support/job_limit.rs",
-    "runner/src/support/threads.rs",
-    "runner/src/config/model/process.rs",
-    "runner/src/support/user_program.rs",
+    "runner/src/bench.rs",
+    "batch/src/batch/executor/mod.rs",
+    "batch/src/campaigns/command.rs",
+    "crash/src/",
+    "runner/src/doctor/",
+    "runner/src/explore/",
+    "runner/harness/src/backend/files.rs",
+    "runner/harness/src/checks/replica_dumps.rs",
+    "runner/harness/src/config/extensions/",
+    "runner/src/quorum/",
+    "batch/src/search/",
+    "batch/src/shrink/processes.rs",
+    "batch/src/shrink/tries.rs",
+    "batch/src/shrink/walk.rs",
+    "batch/src/sweep/",
+    "runner/harness/src/execution/tour/",
+    "runner/harness/src/execution/triggers/live_tour.rs",
+    "runner/harness/src/support/job_limit.rs",
+    "runner/harness/src/support/threads.rs",
+    "runner/harness/src/config/model/process.rs",
+    "runner/harness/src/support/user_program.rs",
     "checker/src/support/budget.rs",
     "benches/",
     "tests/",
@@ -340,9 +392,22 @@ fn product_code(directories: &[&str]) -> Vec<(String, Vec<String>)> {
     sources().into_iter().filter(is_product).map(read).collect()
 }
 
-/// Returns the product code of the runner and the command line.
+/// The sources of the harness, and of the commands that build on it.
+const RUNNER_SOURCES: [&str; 5] = [
+    "runner/harness/src",
+    "runner/src",
+    "batch/src",
+    "check/src",
+    "crash/src",
+];
+
+fn is_in_runner(path: &Path) -> bool {
+    RUNNER_SOURCES.iter().any(|source| path.starts_with(source))
+}
+
+/// Returns the product code of the harness, the commands and the command line.
 fn runner_code() -> Vec<(String, Vec<String>)> {
-    product_code(&["runner/src", "src"])
+    product_code(&[&RUNNER_SOURCES[..], &["src"]].concat())
 }
 
 /// Returns true if a line of code asks which backend, system or kind of host a run has.
@@ -356,17 +421,17 @@ fn tests_the_backend(line: &str) -> bool {
 fn only_backend_code_branches_on_backend() {
     // These commands start a cluster without a run, or list what each world has.
     let without_a_run = [
-        "runner/src/commands/doctor/",
-        "runner/src/commands/quorum/",
+        "runner/src/doctor/",
+        "runner/src/quorum/",
         "src/cli/init",
         "src/cli/info/list.rs",
     ];
     // A system file is parsed before any run exists.
     // A group of flags names the world that its command implies.
     let exempt = [
-        "runner/src/config/settings/groups.rs",
-        "runner/src/backend/",
-        "runner/src/config/extensions/mod.rs",
+        "runner/harness/src/config/settings/groups.rs",
+        "runner/harness/src/backend/",
+        "runner/harness/src/config/extensions/mod.rs",
     ];
     for (path, lines) in runner_code() {
         if !exempt.iter().chain(&without_a_run).any(|part| path.starts_with(part)) {
@@ -389,8 +454,8 @@ struct Layers {
     api: &'static [&'static str],
 }
 
-const RUNNER_LAYERS: Layers = Layers {
-    source: "runner/src/",
+const HARNESS_LAYERS: Layers = Layers {
+    source: "runner/harness/src/",
     order: &[
         "support",
         "verdict",
@@ -399,10 +464,9 @@ const RUNNER_LAYERS: Layers = Layers {
         "output",
         "execution",
         "backend",
-        "batch",
-        "commands",
+        "fixtures",
     ],
-    api: &["lib.rs", "builder.rs"],
+    api: &["lib.rs"],
 };
 
 const PROCESS_LAYERS: Layers = Layers {
@@ -442,7 +506,7 @@ impl Layers {
 
 #[test]
 fn layers_use_only_lower_ones() {
-    for layers in [RUNNER_LAYERS, PROCESS_LAYERS] {
+    for layers in [HARNESS_LAYERS, PROCESS_LAYERS] {
         for (path, lines) in product_code(&[layers.source]) {
             let inside = path.strip_prefix(layers.source).expect("a file of the crate");
             let top = inside.split('/').next().expect("a name");
@@ -456,7 +520,7 @@ fn layers_use_only_lower_ones() {
         }
     }
 
-    let breaks = |line| RUNNER_LAYERS.are_broken_by("checks/load.rs", line);
+    let breaks = |line| HARNESS_LAYERS.are_broken_by("checks/load.rs", line);
     assert!(breaks("use crate::backend::Test;") && breaks("use crate::Test;") && breaks("use super::super::Test;"));
     assert!(!breaks("use crate::config::Check;") && !breaks("use super::agreement;"));
 
@@ -488,7 +552,7 @@ fn creates_a_pass(line: &str) -> bool {
 #[test]
 fn only_the_verdict_layer_creates_a_pass() {
     // The streaming check is an engine of the checker. Its result goes through the verdict layer like theirs.
-    let exempt = ["runner/src/verdict/", "runner/src/checks/streamed.rs"];
+    let exempt = ["runner/harness/src/verdict/", "runner/harness/src/checks/streamed.rs"];
     for (path, lines) in runner_code() {
         if !exempt.iter().any(|part| path.starts_with(part)) {
             let mut product = lines.iter().take_while(|line| !line.ends_with("mod tests {"));
@@ -517,12 +581,12 @@ fn reads_a_sentence(code: &str) -> bool {
 /// Rewording must change no verdict, ID or exit code. The compiler keeps the module that renders private to the output layer.
 #[test]
 fn layers_that_decide_read_no_sentence() {
-    let may_read = ["runner/src/output/render/", "runner/src/batch/earlier/"];
+    let may_read = ["runner/harness/src/output/render/", "batch/src/batch/earlier/"];
 
     for (path, lines) in runner_code() {
         let product = lines.iter().take_while(|line| !line.ends_with("mod tests {"));
         let code = String::from_iter(product.map(String::as_str));
-        if path.starts_with("runner/") && !may_read.iter().any(|part| path.starts_with(part)) {
+        if is_in_runner(path.as_ref()) && !may_read.iter().any(|part| path.starts_with(part)) {
             assert!(!reads_a_sentence(&code), "{path}: keep that fact in a type instead");
         }
         if !path.starts_with(may_read[0]) && !path.ends_with("verdict/note.rs") {
@@ -533,7 +597,7 @@ fn layers_that_decide_read_no_sentence() {
         }
     }
 
-    let output = fs::read_to_string(root().join("runner/src/output/mod.rs")).expect("a source file");
+    let output = fs::read_to_string(root().join("runner/harness/src/output/mod.rs")).expect("a source file");
     assert!(output.contains("\nmod render;"));
     assert!(reads_a_sentence("crash.detail.split(SEPARATOR)") && reads_a_sentence("one.detail == ENDED"));
     assert!(!reads_a_sentence("finding.sentence.clone()"));
@@ -541,7 +605,7 @@ fn layers_that_decide_read_no_sentence() {
 
 #[test]
 fn only_one_module_knows_how_faults_are_stored() {
-    let is_product = |path: &PathBuf| path.starts_with("runner/src") || path.starts_with("nemesis/src/drive");
+    let is_product = |path: &PathBuf| is_in_runner(path) || path.starts_with("nemesis/src/drive");
     for path in sources().into_iter().filter(is_product) {
         let text = fs::read_to_string(root().join(&path)).expect("a source file");
         let found = ["Recorded {", "INNER_STEPS"].map(|word| text.contains(&format!("::{word}")));
@@ -552,10 +616,10 @@ fn only_one_module_knows_how_faults_are_stored() {
 #[test]
 fn every_built_in_property_has_positive_and_negative_tests() {
     let read = |path: &Path| fs::read_to_string(root().join(path)).expect("a source file");
-    let runner = sources().into_iter().filter(|path| path.starts_with("runner/src"));
+    let runner = sources().into_iter().filter(|path| is_in_runner(path));
     let code: String = runner.map(|path| read(&path).replace([' ', '\n'], "")).collect();
 
-    let list = read(Path::new("runner/src/verdict/built_in.rs"));
+    let list = read(Path::new("runner/harness/src/verdict/built_in.rs"));
     let rows = list
         .lines()
         .skip_while(|line| *line != "built_in! {")
@@ -576,7 +640,7 @@ fn only_resolve_module_mutates_run_spec() {
         let is_change = |line: &&String| changes.iter().any(|word| line.replace("specif", "").contains(word));
         let found = lines.iter().find(is_change);
         assert!(
-            found.is_none() || path.starts_with("runner/src/config/resolve/"),
+            found.is_none() || path.starts_with("runner/harness/src/config/resolve/"),
             "{path}: {found:?}"
         );
     }

@@ -5,17 +5,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use tribunal_history::Report;
 use tribunal_history::report::RunOutcome;
+use tribunal_history::{Report, Schedule};
 use tribunal_reports::shell_word;
 use tribunal_workload::definition::Workload;
 use tribunal_world_process::helper;
 
-use crate::backend::Test;
-use crate::config::resolve::CallerOptions;
-use crate::config::settings::draw_seed;
-use crate::config::{Check, ClientFactory, Fault, Registry, RunConfig};
-use crate::support::threads::run_on_new_thread;
+use tribunal_harness::backend;
+use tribunal_harness::config::resolve::CallerOptions;
+use tribunal_harness::config::settings::draw_seed;
+use tribunal_harness::config::{Check, ClientFactory, Fault, Registry, RunConfig};
+
+use crate::run::run_quietly;
 
 /// The environment variable that sets the seed of tests that have none.
 const SEED_VARIABLE: &str = "TRIBUNAL_SEED";
@@ -135,11 +136,11 @@ impl TestBuilder {
             ..self.selection.clone()
         };
 
-        let test = Test::new(&settings.with_seed(seed), &self.registry, &selection)?;
+        let test = backend::Test::new(&settings.with_seed(seed), &self.registry, &selection)?;
         for setting in settings.ignored_by(&test) {
             eprintln!("warning: {}", tribunal_reports::printed(&setting.to_string()));
         }
-        Ok(test)
+        Ok(Test(test))
     }
 
     /// Builds the test and runs it; see [`Test::run`].
@@ -151,10 +152,20 @@ impl TestBuilder {
     }
 }
 
+/// A test that is ready to run: a system, a workload, checks, faults and settings. Start with [`Test::builder`].
+#[derive(Clone, Debug)]
+pub struct Test(backend::Test);
+
 impl Test {
     /// Returns a builder with the defaults of `tribunal run`.
     pub fn builder() -> TestBuilder {
         TestBuilder::default()
+    }
+
+    /// Returns the faults that the test injects, apart from those that triggers start.
+    #[doc(hidden)]
+    pub fn schedule(&self) -> Schedule {
+        self.0.schedule()
     }
 
     /// Runs the test to its end and writes its report. It blocks, on a runtime of its own, and installs no signal
@@ -163,7 +174,7 @@ impl Test {
     /// # Errors
     /// Returns an error if the run directory cannot be written. Every other failure is in the report.
     pub fn run(&self) -> anyhow::Result<TestResult> {
-        let (report, dir) = run_on_new_thread(|| self.run_until_aborted(&Default::default()))??;
+        let (report, dir) = run_quietly(&self.0)?;
         Ok(TestResult { report, dir })
     }
 }

@@ -1,23 +1,30 @@
 #![doc = include_str!("../README.md")]
-#![cfg_attr(
-    not(feature = "bundled"),
-    allow(dead_code, unreachable_pub, reason = "campaigns and simulations use the rest")
-)]
 
-mod backend;
+// The command line uses the hidden modules.
 #[doc(hidden)]
-pub mod batch;
+pub mod bench;
 mod builder;
-mod checks;
-mod commands;
-mod config;
-mod execution;
-mod output;
-mod support;
 #[doc(hidden)]
-pub mod verdict;
+pub mod control;
+#[doc(hidden)]
+pub mod demo;
+#[doc(hidden)]
+pub mod doctor;
+#[cfg(feature = "bundled")]
+#[doc(hidden)]
+pub mod explore;
+#[doc(hidden)]
+pub mod isolation;
+#[doc(hidden)]
+pub mod quorum;
+#[doc(hidden)]
+pub mod run;
 
 pub use tribunal_checker::model::Model;
+pub use tribunal_harness::{
+    BoxClient, Check, CheckResult, ClientContext, ClientFactory, Fault, FaultTarget, History, Injection, ModelCheck,
+    Node, Registry,
+};
 pub use tribunal_history::report::RunOutcome;
 pub use tribunal_history::{DiskEffect, FaultKind, LinkEffect, NodeId, Operation, Value};
 pub use tribunal_maelstrom::{Body, ErrorCode};
@@ -25,31 +32,4 @@ pub use tribunal_workload::definition::{GeneratorContext, Profile, Protocol, Wor
 pub use tribunal_workload::{Call, Client, Draw, Failure, MessageWorkload, Request, Response};
 pub use tribunal_world_process::helper::set as use_tribunal_program;
 
-pub use self::backend::Test;
-pub use self::builder::{TestBuilder, TestResult};
-pub use self::config::{
-    BoxClient, Check, CheckResult, ClientContext, ClientFactory, Fault, FaultTarget, History, Injection, ModelCheck,
-    Node, Registry,
-};
-// The command line uses these modules.
-#[cfg(feature = "bundled")]
-#[doc(hidden)]
-pub use self::{
-    backend::simulation::{record, run as simulated},
-    commands::{campaigns, explore, rediscover, schema, search, shrink, sweep},
-};
-#[doc(hidden)]
-pub use self::{
-    backend::{Backend, process::reproduce, run},
-    checks::{agreement, evidence, streamed},
-    commands::{TestRunner, bench, check, control, demo, doctor, isolation, quorum, reseed},
-    config::{Entries, ExternalModel, RunConfig, resolve::ignored, settings},
-    execution::{Progress, Quiet, Stage, recorder},
-    output::{RunError, report, run_dir},
-    support::{
-        counted, grouped, program,
-        threads::{self, block_on},
-        user_program,
-    },
-    verdict::{outcome, sensitivity},
-};
+pub use self::builder::{Test, TestBuilder, TestResult};

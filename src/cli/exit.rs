@@ -1,7 +1,7 @@
 //! The end of a command: an exit code, or an error that has one.
 
-use tribunal_runner::outcome::EXIT_USAGE;
-use tribunal_runner::run_dir::RunDirError;
+use tribunal_harness::output::run_dir::RunDirError;
+use tribunal_harness::verdict::outcome::EXIT_USAGE;
 use tribunal_world_process::ssh::SshError;
 
 use super::explore::defects::explain_model_defect;

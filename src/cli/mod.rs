@@ -34,8 +34,8 @@ use std::io::IsTerminal as _;
 use std::process::ExitCode;
 
 use clap::{ColorChoice, FromArgMatches as _, Parser, Subcommand};
-use tribunal_runner::outcome::EXIT_USAGE;
-use tribunal_runner::settings::{secrets, values};
+use tribunal_harness::config::settings::{secrets, values};
+use tribunal_harness::verdict::outcome::EXIT_USAGE;
 use tribunal_world_process::embedded;
 
 use self::campaign::merge;

@@ -7,9 +7,10 @@ use std::process::Command;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tribunal_checker::Options;
+use tribunal_harness::config::ExternalModel;
 use tribunal_history::operation::pair;
 use tribunal_history::{Completion, Ending, Event, Invocation, NodeId, Operation, Outcome, ProcessId, Seq, Value};
-use tribunal_runner::{Check, ExternalModel, History, Model, ModelCheck};
+use tribunal_runner::{Check, History, Model, ModelCheck};
 
 use crate::support::{program, skip};
 

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
+use tribunal_batch::campaigns::folder::FolderError;
+use tribunal_batch::campaigns::summary::{Comparison, today};
+use tribunal_batch::campaigns::{Earlier, Results, Reuse};
+use tribunal_harness::config::settings::CoverageFlags;
+use tribunal_harness::output::run_dir::RunDir;
 use tribunal_history::campaign::{CampaignPlan, CampaignSummary};
 use tribunal_history::{Record as _, RecordError};
 use tribunal_reports::{campaign as pages, json};
-use tribunal_runner::campaigns::folder::FolderError;
-use tribunal_runner::campaigns::summary::{Comparison, today};
-use tribunal_runner::campaigns::{Earlier, Results, Reuse};
-use tribunal_runner::run_dir::RunDir;
-use tribunal_runner::settings::CoverageFlags;
 
 use crate::cli::console::results::VerdictArgs;
 use crate::cli::console::{output, terminal};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use tribunal_runner::campaigns::{Reuse, Shards};
+use tribunal_batch::campaigns::{Reuse, Shards};
 
 use super::FinishArgs;
 use crate::cli::exit::{CommandResult, usage_error};

@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 pub(super) use finish::FinishArgs;
+use tribunal_batch::campaigns::cases::{fixed_seed, split_command};
+use tribunal_batch::campaigns::{Campaign, Earlier, Reuse, folder};
+use tribunal_harness::config::settings::secrets::redacted_command_line;
+use tribunal_harness::support::counted;
+use tribunal_harness::support::program::program;
 use tribunal_history::campaign::{CampaignPlan, Shard};
 use tribunal_history::report::RunOutcome;
 use tribunal_reports::{plural, shell_word, visible};
-use tribunal_runner::campaigns::cases::{fixed_seed, split_command};
-use tribunal_runner::campaigns::{Campaign, Earlier, Reuse, folder};
-use tribunal_runner::counted;
-use tribunal_runner::program::program;
-use tribunal_runner::settings::secrets::redacted_command_line;
 
 use super::console::progress::BatchProgressDisplay;
 use super::exit::{CommandResult, usage_error};

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use clap::builder::Resettable;
+use tribunal_batch::campaigns::Earlier;
+use tribunal_batch::search::{Search, SearchEvent};
+use tribunal_harness::config::RunConfig;
+use tribunal_harness::config::settings::secrets::redacted_command_line;
+use tribunal_harness::support::counted;
+use tribunal_harness::support::program::program;
 use tribunal_history::campaign::Shard;
 use tribunal_reports::visible;
-use tribunal_runner::RunConfig;
-use tribunal_runner::campaigns::Earlier;
-use tribunal_runner::counted;
-use tribunal_runner::program::program;
-use tribunal_runner::search::{Search, SearchEvent};
-use tribunal_runner::settings::secrets::redacted_command_line;
 
 use super::finish::{FinishArgs, ResultArgs};
 use super::{command_with_out_dir, parse_shard, reuse_policy};

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use tribunal_check::{CheckRequest, ExportFormat, HistoryCheck};
 use tribunal_history::output::OutputFile;
-use tribunal_runner::check::{CheckRequest, ExportFormat, HistoryCheck};
 
 use super::{CheckArgs, TerminalMonitor};
 

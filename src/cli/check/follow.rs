@@ -1,13 +1,13 @@
 //! `tribunal check --follow -`: checks a history while it is being written.
 
+use tribunal_check::{CheckEvent, CheckMonitor as _, CheckRequest, FollowResult, HistoryCheck, HistoryInput};
 use tribunal_checker::online::Violation;
+use tribunal_harness::support::counted;
+use tribunal_harness::support::program::program;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::time::moment;
 use tribunal_history::{Declared, FollowedSummary};
 use tribunal_reports::{grouped, plural, shell_word};
-use tribunal_runner::check::{CheckEvent, CheckMonitor as _, CheckRequest, FollowResult, HistoryCheck, HistoryInput};
-use tribunal_runner::counted;
-use tribunal_runner::program::program;
 
 use super::{CheckArgs, FileProgress, TerminalMonitor};
 use crate::cli::console::{output, terminal};

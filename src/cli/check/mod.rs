@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use tribunal_check::{CheckRequest, HistoryCheck, HistoryInput, InitialState, mapping};
 use tribunal_checker::Consistency;
+use tribunal_harness::config::settings::CoverageFlags;
+use tribunal_harness::output::run_dir::{self, STAMP};
+use tribunal_harness::verdict::outcome::ExitPolicy;
 use tribunal_history::report::RunOutcome;
 use tribunal_reports::shell_word;
-use tribunal_runner::check::{CheckRequest, HistoryCheck, HistoryInput, InitialState, mapping};
-use tribunal_runner::outcome::ExitPolicy;
-use tribunal_runner::run_dir::{self, STAMP};
-use tribunal_runner::settings::CoverageFlags;
 
 use self::export::ExportArgs;
 use self::monitor::TerminalMonitor;

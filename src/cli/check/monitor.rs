@@ -8,9 +8,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{env, io};
 
+use tribunal_check::{CheckEvent, CheckMonitor, unfinished_report};
 use tribunal_checker::Options;
-use tribunal_runner::check::{CheckEvent, CheckMonitor, unfinished_report};
-use tribunal_runner::counted;
+use tribunal_harness::support::counted;
 
 use super::{CheckArgs, FileProgress};
 use crate::cli::console::{output, terminal};

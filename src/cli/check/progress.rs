@@ -1,8 +1,8 @@
 //! The results of the files of one `tribunal check`, which do not depend on their order.
 
 use serde::{Deserialize, Serialize};
+use tribunal_harness::verdict::outcome::{EXIT_USAGE, ExitPolicy, combine, exit_code};
 use tribunal_history::report::RunOutcome;
-use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy, combine, exit_code};
 
 use crate::cli::console::terminal;
 
@@ -53,7 +53,7 @@ impl FileProgress {
 mod tests {
     use RunOutcome::{Inconclusive, InsufficientCoverage, Pass, Violation};
     use itertools::Itertools as _;
-    use tribunal_runner::outcome::FailOn;
+    use tribunal_harness::verdict::outcome::FailOn;
 
     use super::*;
 

@@ -12,10 +12,11 @@ use tribunal_reports::printed;
 
 use super::output;
 use crate::cli::check::follow::describe_violation;
-use tribunal_runner::counted;
-use tribunal_runner::recorder::Counts;
-use tribunal_runner::threads::lock;
-use tribunal_runner::{Progress, Stage};
+use tribunal_harness::execution::Progress;
+use tribunal_harness::execution::Stage;
+use tribunal_harness::execution::recorder::Counts;
+use tribunal_harness::support::counted;
+use tribunal_harness::support::threads::lock;
 
 /// Interval between two plain lines: short enough to show in a CI log that the run is alive, long enough to be read.
 const PLAIN_EVERY: Duration = Duration::from_secs(5);

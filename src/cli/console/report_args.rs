@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use tribunal_runner::program::program;
-use tribunal_runner::report::ReportWithoutHistory;
-use tribunal_runner::settings::CoverageFlags;
+use tribunal_harness::config::settings::CoverageFlags;
+use tribunal_harness::output::report::ReportWithoutHistory;
+use tribunal_harness::support::program::program;
 
 use super::results;
 

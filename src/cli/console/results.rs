@@ -6,12 +6,12 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::Context as _;
 use clap::Args;
 use itertools::Itertools as _;
+use tribunal_harness::support::program::program;
+use tribunal_harness::verdict::outcome::{ExitPolicy, FailOn};
 use tribunal_history::campaign::FailureStatus;
 use tribunal_history::{CampaignSummary, Record as _, Report, SweepSummary};
 use tribunal_reports::campaign::SUMMARY_FILE;
 use tribunal_reports::{closing_lines, index};
-use tribunal_runner::outcome::{ExitPolicy, FailOn};
-use tribunal_runner::program::program;
 
 use super::{browser, output, terminal};
 use crate::cli::recorded::rerun;

@@ -2,8 +2,8 @@
 //! not wrapped, so scripts can rely on its lines.
 
 use console::{Color, Style, Term};
+use tribunal_harness::support::program::program;
 use tribunal_reports::printed;
-use tribunal_runner::program::program;
 
 use super::output;
 

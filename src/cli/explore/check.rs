@@ -14,8 +14,8 @@ use crate::cli::console::progress::StatusLine;
 use crate::cli::console::report_args::{ReportArgs, duration_argument};
 use crate::cli::process::{interrupt, limits};
 use crate::cli::values::{positive_duration, size};
+use tribunal_harness::support::grouped;
 use tribunal_runner::explore::{Exploration, StopReason};
-use tribunal_runner::grouped;
 
 /// Flags of `tribunal explore check`.
 #[derive(Clone, Debug, Args)]

@@ -2,7 +2,7 @@
 
 use itertools::Itertools as _;
 use tribunal_exploration::ModelDefect;
-use tribunal_runner::program::program;
+use tribunal_harness::support::program::program;
 use tribunal_store::defect::{Defect, UnknownDefect};
 
 /// Parses the name of a defect of the model.

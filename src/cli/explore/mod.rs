@@ -13,8 +13,8 @@ use tribunal_exploration::{ModelDefect, ModelLayer, Scope};
 use super::console::report_args::ReportArgs;
 use super::exit::{CommandResult, usage_error_unless_unwritable};
 use super::warn_if_debug_build;
+use tribunal_harness::output::run_dir;
 use tribunal_runner::explore::Exploration;
-use tribunal_runner::run_dir;
 
 /// Flags of `tribunal explore`.
 #[derive(Clone, Debug, Args)]

@@ -5,8 +5,8 @@ use std::time::Instant;
 use anyhow::ensure;
 use clap::Args;
 use tribunal_exploration::{ModelLayer, Scope};
+use tribunal_harness::support::grouped;
 use tribunal_runner::explore::Replay;
-use tribunal_runner::grouped;
 use tribunal_store::defect::Defect;
 
 use super::defects::store_defect;

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use anyhow::bail;
 use clap::Args;
 use itertools::Itertools as _;
+use tribunal_harness::config::settings::SimulationFlags;
+use tribunal_harness::support::threads::cores;
 use tribunal_reports::shell_word;
 use tribunal_runner::explore::Validation;
-use tribunal_runner::settings::SimulationFlags;
-use tribunal_runner::threads::cores;
 
 use crate::cli::console::report_args::ReportArgs;
 use crate::cli::ignored;

@@ -10,8 +10,8 @@ use crate::cli::console::report_args::{ReportArgs, duration_argument};
 use crate::cli::process::interrupt;
 use crate::cli::run::draw_seed;
 use crate::cli::values::positive_duration;
+use tribunal_harness::support::program::program;
 use tribunal_runner::explore::Exploration;
-use tribunal_runner::program::program;
 
 /// Flags of `tribunal explore walk`.
 #[derive(Clone, Debug, Args)]

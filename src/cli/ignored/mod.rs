@@ -1,6 +1,6 @@
 //! Warns about flags that have no effect because of the rest of the command line.
 //!
-//! The effect of a run's settings also depends on its system, so [`tribunal_runner::ignored`] has the rules for those.
+//! The effect of a run's settings also depends on its system, so [`tribunal_harness::config::resolve::ignored`] has the rules for those.
 
 #[cfg(test)]
 mod tests;
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use itertools::Itertools as _;
-use tribunal_runner::ignored::{IgnoreRule, IgnoredSetting};
+use tribunal_harness::config::resolve::ignored::{IgnoreRule, IgnoredSetting};
 use tribunal_store::defect::Defect;
 use tribunal_workload::maelstrom::Kind;
 use tribunal_world_process::System;

@@ -1,5 +1,5 @@
 use clap::Args as _;
-use tribunal_runner::RunConfig;
+use tribunal_harness::config::RunConfig;
 
 use super::*;
 use crate::cli::info::help;

@@ -34,8 +34,8 @@ enum FileKind {
 /// Runs `tribunal schema`.
 pub(crate) fn print_schema(args: &SchemaArgs) -> CommandResult {
     let schema = match args.file {
-        FileKind::System => tribunal_runner::schema::system(),
-        FileKind::Campaign => tribunal_runner::schema::campaign(),
+        FileKind::System => tribunal_harness::config::schema::system(),
+        FileKind::Campaign => tribunal_batch::campaigns::schema(),
     };
     output::print_raw(&format!("{schema:#}\n"));
     Ok(0)

@@ -11,8 +11,8 @@ use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 
 use super::exit::{CommandResult, usage_error};
+use tribunal_harness::support::program::program;
 use tribunal_reports::shell_word;
-use tribunal_runner::program::program;
 use tribunal_world_process::system::shipped::Shipped;
 
 /// Flags of `tribunal init`.
@@ -186,7 +186,7 @@ impl InitArgs {
 /// Returns the JSON Schema of a system file, and adds the comment with which editors find it in [`SCHEMA_FILE`].
 fn attach_schema(system_file: &mut String) -> String {
     system_file.insert_str(0, &format!("#:schema ./{SCHEMA_FILE}\n"));
-    format!("{:#}\n", tribunal_runner::schema::system())
+    format!("{:#}\n", tribunal_harness::config::schema::system())
 }
 
 /// Runs `tribunal init`.

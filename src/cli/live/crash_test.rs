@@ -1,8 +1,8 @@
 //! `tribunal crash-test`: tests a node or a cluster against the states that a power failure may leave on its disks.
 
 use clap::Args;
+use tribunal_harness::config::settings::CrashTestFlags;
 use tribunal_runner::Registry;
-use tribunal_runner::settings::CrashTestFlags;
 
 use crate::cli::console::results;
 use crate::cli::exit::{CommandResult, usage_error};

@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use tribunal_harness::config::RunConfig;
+use tribunal_harness::support::program::program;
+use tribunal_harness::verdict::outcome::ExitPolicy;
 use tribunal_reports::shell_word;
+use tribunal_runner::Registry;
 use tribunal_runner::demo::{self, DEFAULT_DEFECT};
-use tribunal_runner::outcome::ExitPolicy;
-use tribunal_runner::program::program;
-use tribunal_runner::{Registry, RunConfig};
 
 use crate::cli::console::results;
 use crate::cli::exit::{CommandResult, usage_error};

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use tribunal_harness::config::resolve::ignored::FileKeys;
+use tribunal_harness::config::settings::secrets::redact_argument;
+use tribunal_harness::support::program::program;
+use tribunal_harness::verdict::outcome::exit_code;
 use tribunal_history::report::RunOutcome;
 use tribunal_runner::doctor::{FaultStatus, Status, check_host, check_network, check_system, load_system};
-use tribunal_runner::ignored::FileKeys;
-use tribunal_runner::outcome::exit_code;
-use tribunal_runner::program::program;
-use tribunal_runner::settings::secrets::redact_argument;
 use tribunal_world_process::compose::{EngineKind, remove_leftovers};
 use tribunal_world_process::helper;
 use tribunal_world_process::system::Shipped;
@@ -63,7 +63,7 @@ pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
     let op_timeout = args
         .op_timeout
         .or(file.details().map_err(usage_error)?.timeouts.operation);
-    let op_timeout = op_timeout.unwrap_or(tribunal_runner::RunConfig::DEFAULT_OP_TIMEOUT);
+    let op_timeout = op_timeout.unwrap_or(tribunal_harness::config::RunConfig::DEFAULT_OP_TIMEOUT);
     let is_single = file.count() == Some(1);
     let Some(diagnosis) = check_system(file, op_timeout, &args.runs_dir, &interrupted, &print)? else {
         return Ok(exit_code(RunOutcome::Interrupted));

@@ -1,10 +1,10 @@
 //! `tribunal maelstrom`: tests nodes that were written for Maelstrom, with the flags of its tutorials.
 
 use clap::{Args, Subcommand};
+use tribunal_batch::batch::{StopRule, in_turn};
+use tribunal_harness::config::settings::maelstrom::{MaelstromSettings, workload};
+use tribunal_harness::verdict::outcome::{ExitPolicy, exit_code};
 use tribunal_history::report::RunOutcome;
-use tribunal_runner::batch::{StopRule, in_turn};
-use tribunal_runner::outcome::{ExitPolicy, exit_code};
-use tribunal_runner::settings::maelstrom::{MaelstromSettings, workload};
 use tribunal_workload::maelstrom::Kind;
 use tribunal_world_maelstrom::{example, journal};
 

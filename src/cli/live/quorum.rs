@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use clap::Args;
+use tribunal_harness::config::settings::secrets::redact_argument;
+use tribunal_harness::execution::Progress;
+use tribunal_harness::output::run_dir;
 use tribunal_history::Property;
 use tribunal_reports::shell_word;
 use tribunal_runner::quorum::Quorum;
-use tribunal_runner::settings::secrets::redact_argument;
-use tribunal_runner::{Progress, run_dir};
 use tribunal_store::defect::Defect;
 use tribunal_world_process::System;
 

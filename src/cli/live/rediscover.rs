@@ -7,10 +7,10 @@ use anyhow::anyhow;
 use clap::{Args, ValueEnum};
 use humantime::format_duration;
 use itertools::Itertools as _;
+use tribunal_batch::rediscover::{Case, Search};
+use tribunal_harness::config::settings::CoverageFlags;
+use tribunal_harness::verdict::outcome::{exit_code, of_counts};
 use tribunal_history::report::RunOutcome;
-use tribunal_runner::outcome::{exit_code, of_counts};
-use tribunal_runner::rediscover::{Case, Search};
-use tribunal_runner::settings::CoverageFlags;
 
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::run::TerminalTestRunner;

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Command, FromArgMatches as _};
 
-use tribunal_runner::check::mapping;
+use tribunal_check::mapping;
 
 use super::{ExampleError, Snippet, assert_error_reported, assert_manual_passes};
 use crate::cli::Cli;

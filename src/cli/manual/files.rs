@@ -5,10 +5,10 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use toml::{Table, Value};
-use tribunal_runner::RunConfig;
-use tribunal_runner::campaigns::cases::{cases, combinations, split_command};
-use tribunal_runner::campaigns::file::CampaignFile;
-use tribunal_runner::check::mapping;
+use tribunal_batch::campaigns::cases::{cases, combinations, split_command};
+use tribunal_batch::campaigns::file::CampaignFile;
+use tribunal_check::mapping;
+use tribunal_harness::config::RunConfig;
 use tribunal_runner::doctor::validate_system;
 
 use super::{ExampleError, Snippet, assert_error_reported, assert_manual_passes, repository_root};

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-pub(crate) use tribunal_runner::block_on;
+pub(crate) use tribunal_harness::support::threads::block_on;
 
 /// Stays set, so that a command with several tests also stops if one of them has ended with another outcome.
 static FLAG: OnceLock<Arc<AtomicBool>> = OnceLock::new();

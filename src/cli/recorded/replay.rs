@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
+use tribunal_check::first_existing_file;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Event, Record as _, Report, TraceSummary, jsonl};
-use tribunal_runner::check::first_existing_file;
 
 use super::reseed;
 use crate::cli::EXIT_HARNESS;
@@ -17,10 +17,12 @@ use crate::cli::console::{output, terminal};
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
 use crate::cli::values::positive_duration;
+use tribunal_harness::backend::Test;
+use tribunal_harness::backend::simulation::record;
+use tribunal_harness::backend::simulation::run::{InMemoryRun, RunOptions, run_in_memory};
+use tribunal_harness::output::RunError;
+use tribunal_harness::verdict::outcome::ExitPolicy;
 use tribunal_history::Outcome;
-use tribunal_runner::outcome::ExitPolicy;
-use tribunal_runner::simulated::{InMemoryRun, RunOptions, run_in_memory};
-use tribunal_runner::{RunError, Test, record};
 
 /// Flags of `tribunal replay`.
 #[derive(Clone, Debug, Args)]

@@ -63,7 +63,7 @@ fn find_or_regenerate_page(dir: &Path, open: bool) -> anyhow::Result<PathBuf> {
         return Ok(dir.join("index.html"));
     }
 
-    let written = tribunal_reports::rebuild(dir, tribunal_runner::report::annotate);
+    let written = tribunal_reports::rebuild(dir, tribunal_harness::output::report::annotate);
     for name in written.with_context(|| format!("cannot regenerate the report in {}", dir.display()))? {
         answer!("{}", dir.join(name).display());
     }

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use itertools::Itertools as _;
 use tribunal_history::Event;
 
-use tribunal_runner::Test;
-use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
-use tribunal_runner::reseed::{FailureRate, curve, step};
-use tribunal_runner::shrink::{chosen, failure_modes, first_finding};
-use tribunal_runner::simulated::{RunOptions, run_in_memory};
-use tribunal_runner::threads::cores;
+use tribunal_batch::reseed::{FailureRate, curve, step};
+use tribunal_batch::shrink::{chosen, failure_modes, first_finding};
+use tribunal_harness::backend::Test;
+use tribunal_harness::backend::simulation::run::{RunOptions, run_in_memory};
+use tribunal_harness::support::threads::cores;
+use tribunal_harness::verdict::outcome::{EXIT_USAGE, ExitPolicy};
 
 /// Number of runs at each instant: enough to tell "now and then" from "always".
 const SEEDS: u32 = 8;

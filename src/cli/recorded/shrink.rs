@@ -16,11 +16,15 @@ use crate::cli::process::interrupt;
 use crate::cli::run::TerminalTestRunner;
 use crate::cli::values::positive_duration;
 use crate::cli::warn_if_debug_build;
-use tribunal_runner::counted;
-use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
-use tribunal_runner::shrink::{RunSize, TrialRun, chosen, failure_modes, processes, shrink};
-use tribunal_runner::simulated::{InMemoryRun, RunOptions, run_in_memory};
-use tribunal_runner::{Quiet, Test, record, run_dir, simulated};
+use tribunal_batch::shrink::{RunSize, TrialRun, chosen, failure_modes, processes, shrink};
+use tribunal_harness::backend::Test;
+use tribunal_harness::backend::simulation::record;
+use tribunal_harness::backend::simulation::run as simulated;
+use tribunal_harness::backend::simulation::run::{InMemoryRun, RunOptions, run_in_memory};
+use tribunal_harness::execution::Quiet;
+use tribunal_harness::output::run_dir;
+use tribunal_harness::support::counted;
+use tribunal_harness::verdict::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
 
 /// Flags of `tribunal shrink`.
 #[derive(Clone, Debug, Args)]

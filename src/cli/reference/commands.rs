@@ -189,7 +189,7 @@ fn flag_row(arg: &Arg) -> FlagRow {
         _ => argument_name(arg),
     };
     let short = arg.get_short().map(|short| format!("-{short}"));
-    let (mut meaning, default) = tribunal_runner::schema::describe_flag(arg);
+    let (mut meaning, default) = tribunal_harness::config::schema::describe_flag(arg);
     let mut values = arg.get_possible_values();
     values.retain(|value| takes_value && !value.is_hide_set() && !["true", "false"].contains(&value.get_name()));
     // The help of the flag may already name the values, or another command that has them.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use clap::Args as _;
 use itertools::Itertools as _;
 use serde_json::Value;
-use tribunal_runner::RunConfig;
+use tribunal_harness::config::RunConfig;
 
 use super::{format_code_list, help_to_markdown, markdown_table};
 

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
-use tribunal_runner::schema;
+use tribunal_harness::config::schema;
 
 use super::exit::{CommandResult, usage_error};
 
@@ -31,7 +31,7 @@ const MARKER: &str = "<!-- The rest of this page is generated from the code by `
 /// Runs `tribunal __reference`.
 pub(crate) fn run(args: &ReferenceArgs) -> CommandResult {
     let system = schema::system();
-    let campaign = schema::campaign();
+    let campaign = tribunal_batch::campaigns::schema();
     let files = [
         ("commands.md", commands::render_page()),
         ("faults.md", names::render_faults()),

@@ -1,10 +1,11 @@
 //! `tribunal run --isolation all`: runs each isolation level, and prints the table of their anomalies.
 
+use tribunal_batch::batch::{StopRule, in_turn};
+use tribunal_harness::verdict::outcome::ExitPolicy;
 use tribunal_history::report::RunOutcome;
 use tribunal_reports::isolation::IsolationTable;
-use tribunal_runner::batch::{StopRule, in_turn};
 use tribunal_runner::isolation::IsolationTests;
-use tribunal_runner::outcome::ExitPolicy;
+use tribunal_runner::isolation::{add_isolation_result, write_isolation_page};
 
 use super::announce_and_run;
 use crate::cli::console::{results, terminal};
@@ -27,13 +28,11 @@ pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open
             terminal::verdict(report.verdict.outcome),
             report.verdict.headline
         );
-        test.add_isolation_result(&mut table, &report, &dir)?;
+        add_isolation_result(test, &mut table, &report, &dir)?;
         anyhow::Ok(report.verdict.outcome)
     })?;
 
-    let page = levels.tests[0]
-        .write_isolation_page(&table)
-        .map_err(anyhow::Error::from)?;
+    let page = write_isolation_page(&levels.tests[0], &table).map_err(anyhow::Error::from)?;
     if json {
         answer!("{}", serde_json::to_string(&table).map_err(anyhow::Error::from)?);
     } else {

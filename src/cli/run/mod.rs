@@ -3,12 +3,19 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use tribunal_batch::batch::{StopRule, in_turn};
+use tribunal_harness::backend::Test;
+use tribunal_harness::backend::simulation::run as simulated;
+use tribunal_harness::config::RunConfig;
+use tribunal_harness::output::RunError;
+use tribunal_harness::verdict::outcome::{ExitPolicy, FailOn, PropertySum};
 use tribunal_history::Report;
 use tribunal_history::report::RunOutcome;
 use tribunal_reports::printed;
-use tribunal_runner::batch::{StopRule, in_turn};
-use tribunal_runner::outcome::{ExitPolicy, FailOn, PropertySum};
-use tribunal_runner::{Registry, RunConfig, RunError, Test, TestRunner, simulated};
+use tribunal_runner::Registry;
+use tribunal_runner::isolation::isolation_tests;
+use tribunal_runner::run::TestRunner;
+use tribunal_runner::run::run_processes;
 
 use super::console::{progress, results, terminal};
 use super::exit::{CommandResult, usage_error};
@@ -17,7 +24,7 @@ use super::{ignored, print_error};
 
 mod isolation;
 
-pub(super) use tribunal_runner::settings::draw_seed;
+pub(super) use tribunal_harness::config::settings::draw_seed;
 
 pub(super) use super::process::interrupt::wait_for_interrupt;
 
@@ -75,7 +82,7 @@ pub(crate) fn run(args: RunCommand) -> CommandResult {
         expect_fail: args.expect_fail,
     };
 
-    if let Some(levels) = settings.isolation_tests(&Registry::default()).map_err(usage_error)? {
+    if let Some(levels) = isolation_tests(&settings, &Registry::default()).map_err(usage_error)? {
         if args.repeat > 1 {
             return Err(usage_error(anyhow::anyhow!(
                 "--isolation all runs each level once; use --time-limit instead of --repeat"
@@ -168,7 +175,7 @@ pub(crate) fn run_with_progress(
             }
             Ok((report, dir))
         }),
-        false => interrupt::block_on(test.run_processes(policy, &display, Box::pin(wait_for_interrupt()))),
+        false => interrupt::block_on(run_processes(&test, policy, &display, Box::pin(wait_for_interrupt()))),
     };
 
     display.finish();

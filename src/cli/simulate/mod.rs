@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use clap::Args;
+use tribunal_batch::sweep::Sweep;
+use tribunal_harness::config::resolve::ignored::IgnoredSetting;
+use tribunal_harness::config::settings::{CoverageFlags, SimulationFlags};
+use tribunal_harness::output::run_dir;
 use tribunal_history::Record as _;
-use tribunal_runner::ignored::IgnoredSetting;
-use tribunal_runner::settings::{CoverageFlags, SimulationFlags};
-use tribunal_runner::sweep::Sweep;
-use tribunal_runner::{Registry, run_dir};
+use tribunal_runner::Registry;
 use tribunal_store::defect::Defect;
 pub(crate) use worker::{WorkerArgs, run as run_worker};
 

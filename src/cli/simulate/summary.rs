@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
+use tribunal_batch::sweep::ineffective_faults;
+use tribunal_harness::support::grouped;
+use tribunal_harness::support::program::program;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{FailingSeed, SweepSummary};
 use tribunal_reports::plural;
 use tribunal_reports::shell_word;
-use tribunal_runner::grouped;
-use tribunal_runner::program::program;
-use tribunal_runner::sweep::ineffective_faults;
 
 use super::{OLD_COPIES, SLOW_LINKS};
 use crate::cli::console::terminal;

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
+use tribunal_batch::sweep::{Scenario, SeedResult, run_seed};
+use tribunal_harness::config::settings::{CoverageFlags, SimulationFlags};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Record as _, SeedOutcome};
-use tribunal_runner::settings::{CoverageFlags, SimulationFlags};
-use tribunal_runner::sweep::{Scenario, SeedResult, run_seed};
 
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;

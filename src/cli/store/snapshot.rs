@@ -9,8 +9,8 @@ use tribunal_store::real::{RestoreConfig, RestoreError, restore};
 use super::node::initial_cluster;
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt::block_on;
+use tribunal_harness::support::program::program;
 use tribunal_reports::shell_word;
-use tribunal_runner::program::program;
 
 /// The subcommands of `tribunal snapshot`.
 #[derive(Clone, Debug, Subcommand)]

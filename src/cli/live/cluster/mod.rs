@@ -20,8 +20,8 @@ use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
 use crate::cli::run::{draw_seed, wait_for_interrupt};
 use crate::cli::values::{duration_with_unit, nodes, positive_duration};
+use tribunal_harness::output::run_dir::{RunDir, STAMP};
 use tribunal_runner::control::{ActiveFaults, ControlSocket};
-use tribunal_runner::run_dir::{RunDir, STAMP};
 use tribunal_world::NoRecorder;
 use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, System, ToolEnv, own_executable, try_own_disks};
 

@@ -54,7 +54,15 @@ impl Harness {
     pub fn logging_to(run_dir: &Path) -> io::Result<Self> {
         let file = Mutex::new(File::create(run_dir.join(LOG_FILE))?);
         // Other targets stay disabled, so that a simulation in the same process does not pay for the store's events.
-        let targets = ["tribunal_runner", "tribunal_world"].map(|target| (target, Level::INFO));
+        let targets = [
+            "tribunal_batch",
+            "tribunal_check",
+            "tribunal_crash",
+            "tribunal_harness",
+            "tribunal_runner",
+            "tribunal_world",
+        ]
+        .map(|target| (target, Level::INFO));
         let subscriber = tracing_subscriber::fmt().with_writer(file).finish();
         Ok(Self {
             log: Some(subscriber.with(Targets::from_iter(targets)).into()),

@@ -1,0 +1,228 @@
+//! Reads what earlier releases have stored: runs without results, and the IDs in baselines and `[[accepted]]` entries.
+//!
+//! Those releases kept some facts only in sentences, so this is the one module of the runner that parses any. Their IDs
+//! had fewer parts, and campaigns, searches and crash tests each named a crash in their own way.
+
+use std::collections::BTreeSet;
+
+use itertools::Itertools as _;
+use tribunal_history::campaign::{CampaignRun, SeenFailure};
+use tribunal_history::crash::CrashCause;
+use tribunal_history::{FaultKind, Property};
+use tribunal_reports::{EXCEPTIONS_PROPERTY, outage};
+
+use super::record::RunRecord;
+use tribunal_harness::checks::liveness::UNREADABLE_KEY;
+use tribunal_harness::output::{Course, SurvivedException};
+use tribunal_harness::verdict::{Assessed, BuiltInProperty, Cause, FailureId, NO_ERROR, WORDS_SHOWN, stable_words};
+
+/// The text between two exits in the detail of the property `no-crash`.
+const EXIT_SEPARATOR: &str = " · ";
+
+/// Number of words by which a search named a crash.
+const SEARCH_WORDS: usize = 8;
+
+/// Returns the results in a rendered row.
+pub(crate) fn read_property(row: &Property) -> Assessed {
+    let hint = format!(" (to accept this, use --allow-untested {})", row.id);
+    let detail = row.detail.replace(&hint, "");
+    let mut property = Assessed::from(Property {
+        detail: detail.clone(),
+        ..row.clone()
+    });
+    if detail != row.detail {
+        property.mark_allowable();
+    }
+
+    if BuiltInProperty::Faults.matches(row) {
+        let is_kind = |word: &&str| FaultKind::ALL.iter().any(|kind| kind.name() == *word);
+        property.amend(|gap| gap.with_subjects(detail.split([' ', ',']).filter(is_kind)));
+    } else if BuiltInProperty::FaultsEffective.matches(row) {
+        property.amend(|gap| gap.with_brief(detail.split_once(" · all kinds: ").map(|(misses, _)| misses)));
+    } else if BuiltInProperty::NoCrash.matches(row) || BuiltInProperty::NoPanic.matches(row) {
+        let exits = detail.split(EXIT_SEPARATOR);
+        let errors = exits.clone().map(|exit| {
+            let error = exit.split_once(": ")?.1.split("; its last line").next();
+            error.filter(|error| outage::names_error(error))
+        });
+        property.amend(|crash| {
+            crash
+                .with_causes(errors.map(Cause::of_error))
+                .with_brief(exits.clone().next())
+        });
+    }
+    property
+}
+
+pub(crate) fn read_run(run: &CampaignRun) -> RunRecord {
+    let notes = run.properties.iter().filter(|row| row.id == EXCEPTIONS_PROPERTY);
+    let exceptions = notes.flat_map(|note| note.detail.lines()).filter_map(|line| {
+        let (occurrences, message) = line.split_once(": ")?;
+        Some(SurvivedException::new(occurrences.to_owned(), message.to_owned(), 0))
+    });
+    let course = Course {
+        exceptions: exceptions.collect(),
+        ..Course::default()
+    };
+    RunRecord::with_results(run.clone(), run.properties.iter().map(read_property).collect(), course)
+}
+
+fn promise_in(sentence: &str) -> Option<&'static str> {
+    let promises = [
+        ("could receive, but a quorum", "replicated"),
+        ("could sync, but a quorum", "durable"),
+    ];
+    let found = promises.into_iter().find(|(words, _)| sentence.contains(words));
+    found.map(|(_, promise)| promise)
+}
+
+/// The IDs, without their faults, that earlier releases would have given to a failure.
+#[derive(Clone, Debug, Default)]
+pub(super) struct FormerIds {
+    ids: BTreeSet<String>,
+    /// The words of its errors.
+    errors: BTreeSet<String>,
+}
+
+impl FormerIds {
+    /// Adds those of one occurrence.
+    pub(crate) fn add(&mut self, id: &FailureId, output: Option<&CrashCause>) {
+        // That was no failure then.
+        if id.cause().last().is_some_and(|part| part == UNREADABLE_KEY) {
+            return;
+        }
+
+        let property = id.property();
+        let mut names = Vec::new();
+        if id.anomaly().is_some() {
+            self.ids
+                .insert(id.clone().with_promise(None).with_cause(None).to_string());
+            names.extend(name_in_search_of_crash_states(id, output));
+        } else if let Some(file) = panic_source_file(id) {
+            names.push(file);
+        } else if outage::PROPERTIES.contains(&property) || id.is_crash() {
+            // The first releases named no cause.
+            self.ids.insert(property.to_owned());
+            names.extend(id.cause().first().cloned());
+            names.extend(output.map(name_in_campaign));
+        }
+        names.extend(output.filter(|_| id.is_crash()).into_iter().flat_map(names_in_search));
+
+        self.ids.extend(names.iter().map(|name| format!("{property}/{name}")));
+        let errors = output.and_then(CrashCause::message);
+        self.errors
+            .extend(errors.map(|error| stable_words(error, WORDS_SHOWN).join(" ")));
+    }
+
+    /// Returns true if a failure in the baseline of an earlier release is the one with this ID. Where its own ID stood
+    /// for several failures, its sentences say which of them it was recorded for.
+    pub(crate) fn include(&self, known: &SeenFailure, id: &FailureId) -> bool {
+        let (known_id, _) = FailureId::with_faults(&known.id);
+        if !self.ids.contains(&known_id.to_string()) {
+            return false;
+        }
+
+        let examples = known.examples.iter().map(|example| &example.sentence);
+        let mut sentences = examples.chain([&known.sentence]);
+        let has_error = |sentence: &String| {
+            let mut places = sentence.match_indices(' ').map(|(index, _)| &sentence[index..]);
+            places.any(|rest| self.starts_an_error(rest))
+        };
+        let has_no_words = known_id.cause().iter().all(|part| part.ends_with("_rs"));
+        let quotes_exits = ["): ", ".rs:", "the node exits ("]
+            .iter()
+            .any(|mark| known.sentence.contains(mark))
+            && (id.is_crash() || id.anomaly().is_some());
+        match id.promise() {
+            Some(promise) => sentences.any(|sentence| promise_in(sentence).is_none_or(|own| own == promise)),
+            None if has_no_words && quotes_exits && !self.errors.is_empty() => sentences.any(has_error),
+            None => true,
+        }
+    }
+
+    fn starts_an_error(&self, text: &str) -> bool {
+        let words = stable_words(text, WORDS_SHOWN).join(" ");
+        self.errors.iter().any(|error| words.starts_with(error))
+    }
+
+    /// Returns true if the `failure` of an `[[accepted]]` entry is one of these IDs, or its beginning. `faults` are
+    /// those of the failure now.
+    pub(crate) fn are_named_by(&self, entry: &str, faults: &str) -> bool {
+        let (start, last) = entry.rsplit_once('/').unwrap_or((entry, ""));
+        // After a property alone, the last part may just as well be the words of another error.
+        let is_faults = match start.contains('/') {
+            true => starts_with_fault(last),
+            false => is_only_faults(last) && !outage::names_error(last),
+        };
+        self.ids.contains(entry) || self.ids.contains(start) && (last == faults || is_faults)
+    }
+}
+
+fn panic_source_file(id: &FailureId) -> Option<String> {
+    let site = id.cause().last().filter(|site| site.ends_with("_rs"))?;
+    site.rsplit('-').next().map(str::to_owned)
+}
+
+/// Only a few words marked an error, and only in the last lines.
+fn name_in_campaign(output: &CrashCause) -> String {
+    let error = output
+        .error()
+        .filter(|error| output.is_at_end() && outage::names_error(error));
+    let words = stable_words(error.unwrap_or_default(), WORDS_SHOWN);
+    if words.is_empty() {
+        NO_ERROR.to_owned()
+    } else {
+        words.join("-")
+    }
+}
+
+/// A search took whatever the node had printed last, and otherwise its own sentence.
+fn names_in_search(output: &CrashCause) -> Vec<String> {
+    let texts = match (output.error(), output.last_line()) {
+        (None, None) => {
+            let starts = ["", "exited unexpectedly ", "exited unexpectedly after a restart "];
+            let sentences = starts
+                .into_iter()
+                .cartesian_product(["exit status", "killed by signal"]);
+            sentences.map(|(start, status)| format!("{start}{status}")).collect()
+        }
+        (None, Some(last)) => vec![last.to_owned()],
+        (Some(_), last) => Vec::from_iter(
+            [output.to_string()]
+                .into_iter()
+                .chain(last.filter(|_| !output.is_at_end()).map(str::to_owned)),
+        ),
+    };
+    Vec::from_iter(texts.iter().map(|text| stable_words(text, SEARCH_WORDS).join("-")))
+}
+
+/// The name had the words of the symptom, and the longer words of its message.
+fn name_in_search_of_crash_states(id: &FailureId, output: Option<&CrashCause>) -> Option<String> {
+    let symptom = id.cause().first()?.replace('-', " ");
+    let message = output.and_then(CrashCause::error).unwrap_or_default();
+    let words = message
+        .split([' ', ',', ':', '"', '(', ')'])
+        .map(|word| word.trim_end_matches('.'));
+    let mut words = words.filter(|word| word.len() > 2 && word.chars().all(|c| c.is_ascii_alphabetic() || c == '.'));
+    Some(stable_words(&format!("{symptom} {}", words.join(" ")), SEARCH_WORDS).join("-"))
+}
+
+/// Returns what follows each name of a fault or of a group of faults with which `part` starts.
+fn after_first_fault(part: &str) -> impl Iterator<Item = &str> {
+    let names = FaultKind::ALL.into_iter().flat_map(FaultKind::selectors);
+    let names = names.chain(["all", "none", "delay", tribunal_nemesis::walk::NAME]);
+    let rests = names.filter_map(|name| part.strip_prefix(name));
+    rests.filter(|rest| rest.is_empty() || rest.starts_with('-')).unique()
+}
+
+/// Returns true if a part of an ID starts with the name of a fault or of a group of faults.
+pub(super) fn starts_with_fault(part: &str) -> bool {
+    after_first_fault(part).next().is_some()
+}
+
+fn is_only_faults(part: &str) -> bool {
+    after_first_fault(part).any(|rest| rest.strip_prefix('-').is_none_or(is_only_faults))
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

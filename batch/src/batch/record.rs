@@ -1,0 +1,210 @@
+//! The result of a test as a batch keeps it, and its line in `runs.jsonl`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use tribunal_history::campaign::{CampaignPlan, CampaignRun, Failure};
+use tribunal_history::crash::CrashCause;
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{PropertyClass, Record as _};
+
+use super::earlier;
+use super::plan::sanitize_name;
+use tribunal_harness::backend::Test;
+use tribunal_harness::output::{self, Course, RenderedTest};
+use tribunal_harness::verdict::{Assessed, FailureId, StoredAssessment, TestFailure};
+
+/// A [`CampaignRun`] whose properties are not yet rendered.
+#[derive(Clone, Debug)]
+pub(crate) struct RunRecord {
+    pub case: usize,
+    pub seed: u64,
+    pub system: String,
+    pub outcome: RunOutcome,
+    pub headline: String,
+    pub properties: Vec<Assessed>,
+    pub failures: Vec<Failure>,
+    pub ok: u64,
+    pub took_ms: u64,
+    pub command: String,
+    pub dir: Option<String>,
+    pub course: Course,
+    /// The output behind the cause of each failure. `None` for the run of an earlier release, whose IDs are less exact.
+    pub outputs: Option<BTreeMap<FailureId, CrashCause>>,
+}
+
+/// What a line has beside the [`CampaignRun`].
+#[derive(Deserialize)]
+struct Line {
+    results: Option<LineResults>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct LineResults {
+    properties: Vec<StoredAssessment>,
+    outputs: BTreeMap<FailureId, CrashCause>,
+    course: Course,
+}
+
+impl RunRecord {
+    /// Returns the record of a test that was run with these faults.
+    pub(crate) fn new(test: RenderedTest, faults: &str, command: String) -> Self {
+        let mut record = Self {
+            system: test.report.run.system.clone(),
+            outcome: test.report.verdict.outcome,
+            ok: test.report.operations.iter().map(|count| count.ok).sum(),
+            failures: Vec::new(),
+            command,
+            ..Self::of_harness_error(&test.report.verdict.headline)
+        };
+        for failure in &test.failures {
+            record.add_failure(failure, &test, &sanitize_name(faults));
+        }
+        Self {
+            properties: test.properties,
+            course: test.course,
+            ..record
+        }
+    }
+
+    pub(crate) fn of_test(test: &Test, rendered: RenderedTest) -> Self {
+        let mut run = Self::new(rendered, &test.spec.record.fault_list, test.command());
+        // Baselines and `[[accepted]]` know a file without a `name` by its directory.
+        if let Some(file) = test.backend.system_file().filter(|file| file.name != run.system) {
+            run.system = format!("{}/{}", file.name, run.system);
+        }
+        run
+    }
+
+    /// Creates the record of a run without a report.
+    pub(crate) fn of_harness_error(why: &str) -> Self {
+        Self {
+            case: 0,
+            seed: 0,
+            system: String::new(),
+            outcome: RunOutcome::HarnessError,
+            headline: why.to_owned(),
+            properties: Vec::new(),
+            failures: vec![Failure {
+                id: "harness".to_owned(),
+                property: "harness".to_owned(),
+                class: PropertyClass::Harness,
+                sentence: why.to_owned(),
+                after: None,
+            }],
+            ok: 0,
+            took_ms: 0,
+            command: String::new(),
+            dir: None,
+            course: Course::default(),
+            outputs: Some(BTreeMap::new()),
+        }
+    }
+
+    /// Adds a failure of `test`, with an ID that ends with `faults`.
+    pub(crate) fn add_failure(&mut self, failure: &TestFailure, test: &RenderedTest, faults: &str) {
+        let finding = failure.finding.and_then(|index| test.report.findings.get(index));
+        let property = finding.map_or(failure.id.property(), |finding| &finding.property);
+        let sentence = finding.map(|finding| finding.sentence.clone()).or_else(|| {
+            let mut violated = test
+                .properties
+                .iter()
+                .filter(|one| one.id() == property && one.is_failure());
+            violated
+                .next()
+                .map(|one| tribunal_reports::failure(&output::property(one)))
+        });
+
+        let full_id = |id: &FailureId| format!("{id}/{faults}").trim_end_matches('/').to_owned();
+        self.failures.push(Failure {
+            id: full_id(&failure.id),
+            property: property.to_owned(),
+            class: failure.class,
+            sentence: sentence.unwrap_or_default(),
+            after: failure.after.as_ref().map(full_id),
+        });
+        if let Some((outputs, output)) = self.outputs.as_mut().zip(failure.output.clone()) {
+            outputs.insert(failure.id.clone(), output);
+        }
+    }
+
+    /// Returns true if the test has said whether the system is correct, as far as it got.
+    pub(crate) fn has_verdict(&self) -> bool {
+        matches!(
+            self.outcome,
+            RunOutcome::Pass | RunOutcome::Violation | RunOutcome::InsufficientCoverage
+        )
+    }
+
+    pub(crate) fn to_campaign_run(&self) -> CampaignRun {
+        CampaignRun {
+            case: self.case,
+            seed: self.seed,
+            system: self.system.clone(),
+            outcome: self.outcome,
+            headline: self.headline.clone(),
+            properties: self.properties.iter().map(output::property).collect(),
+            failures: self.failures.clone(),
+            ok: self.ok,
+            took_ms: self.took_ms,
+            command: self.command.clone(),
+            dir: self.dir.clone(),
+        }
+    }
+
+    pub(super) fn to_line(&self) -> String {
+        let mut line = self.to_campaign_run().to_value();
+        if let Some(outputs) = &self.outputs {
+            let results = LineResults {
+                properties: self.properties.iter().map(Assessed::to_stored).collect(),
+                outputs: outputs.clone(),
+                course: self.course.clone(),
+            };
+            line["results"] = serde_json::to_value(results).expect("it has only string keys");
+        }
+        line.to_string()
+    }
+
+    /// Combines a run with the rest of its line. Returns `None` if that is damaged.
+    pub(super) fn from_line(run: CampaignRun, line: &str) -> Option<Self> {
+        let Some(results) = serde_json::from_str::<Line>(line).ok()?.results else {
+            return Some(earlier::read_run(&run));
+        };
+        let properties = Assessed::restore(&run.properties, results.properties)?;
+        Some(Self {
+            outputs: Some(results.outputs),
+            ..Self::with_results(run, properties, results.course)
+        })
+    }
+
+    pub(super) fn with_results(run: CampaignRun, properties: Vec<Assessed>, course: Course) -> Self {
+        Self {
+            case: run.case,
+            seed: run.seed,
+            system: run.system,
+            outcome: run.outcome,
+            headline: run.headline,
+            properties,
+            failures: run.failures,
+            ok: run.ok,
+            took_ms: run.took_ms,
+            command: run.command,
+            dir: run.dir,
+            course,
+            outputs: None,
+        }
+    }
+}
+
+/// Removes the directories of the cases that have kept no run.
+pub(crate) fn remove_empty_case_dirs(runs_dir: &Path, plan: &CampaignPlan) {
+    for case in &plan.cases {
+        // The link to the newest run means nothing among seeds, and copies of the directory would duplicate it.
+        let _ = std::fs::remove_file(runs_dir.join(&case.name).join("latest"));
+        let _ = std::fs::remove_dir(runs_dir.join(&case.name));
+    }
+
+    // Succeeds only if the directory is empty.
+    let _ = std::fs::remove_dir(runs_dir);
+}

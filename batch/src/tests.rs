@@ -1,0 +1,89 @@
+use tempfile::TempDir;
+use tribunal_harness::fixtures::{ROWS, Recorded};
+use tribunal_harness::verdict::outcome::{ExitPolicy, PropertySum, exit_code};
+use tribunal_history::campaign::{CampaignPlan, CampaignRun, Shard};
+use tribunal_history::{Outcome, Report};
+
+use crate::batch::earlier::tests::failures;
+use crate::batch::plan::runs;
+use crate::batch::results::Results;
+use crate::batch::summary::Comparison;
+use crate::batch::summary::tests as campaign;
+use crate::campaigns::Shards;
+use crate::search::summary::SearchSummary;
+
+fn repeat_of(run: &Report) -> u8 {
+    let mut sum = PropertySum::default();
+    for _ in 0..2 {
+        sum.add_repetition(run.verdict.outcome, &run.properties);
+    }
+    exit_code(sum.outcome())
+}
+
+/// Stores the same run under each seed of a shard.
+fn stored_results(run: &Report, shard: Shard) -> (TempDir, Results) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let plan = CampaignPlan {
+        shard,
+        ..campaign::plan(&[])
+    };
+    let mut results = Results::open(dir.path(), plan.clone()).expect("an empty directory");
+    for (_, seed) in runs(&plan) {
+        let stored = CampaignRun {
+            outcome: run.verdict.outcome,
+            properties: run.properties.clone(),
+            failures: failures(run, "none"),
+            ..campaign::run(seed, &[], Outcome::Pass)
+        };
+        results
+            .append(&crate::batch::earlier::read_run(&stored))
+            .expect("written");
+    }
+    (dir, results)
+}
+
+fn exit_code_of(results: &Results, search: Option<&mut SearchSummary>) -> u8 {
+    let comparison = Comparison {
+        baseline: None,
+        only_new: false,
+        today: "2026-12-21",
+        policy: &ExitPolicy::default(),
+    };
+    let summary = results.write_summary(&comparison, false, search.map(|search| search as _));
+    summary.expect("a summary").0.exit_code
+}
+
+fn campaign_of(run: &Report) -> u8 {
+    exit_code_of(&stored_results(run, Shard::WHOLE).1, None)
+}
+
+fn merged_shards_of(run: &Report) -> u8 {
+    let shards = [1, 2].map(|number| {
+        let (dir, results) = stored_results(run, Shard { number, of: 2 });
+        results.mark_finished().expect("written");
+        exit_code_of(&results, None);
+        dir
+    });
+    let paths = shards.each_ref().map(|dir| dir.path().to_owned());
+    let out = tempfile::tempdir().expect("a directory");
+    let found = Shards::find(&paths).expect("two shards");
+    let mut merged = Results::open(out.path(), found.plan()).expect("an empty directory");
+    merged.merge(found).expect("merged");
+    exit_code_of(&merged, None)
+}
+
+fn search_of(run: &Report) -> u8 {
+    exit_code_of(
+        &stored_results(run, Shard::WHOLE).1,
+        Some(&mut SearchSummary::new(Vec::new())),
+    )
+}
+
+#[test]
+fn every_batch_gives_the_verdict_of_its_runs() {
+    for (behavior, code, _) in ROWS {
+        let run = Recorded::new(behavior, 3).run();
+        let codes = [repeat_of, campaign_of, merged_shards_of, search_of].map(|batch_of| batch_of(&run));
+        assert_eq!(codes, [code; 4], "{behavior}");
+    }
+}

@@ -1,0 +1,98 @@
+//! Chooses the operations that the page of a long history shows. Drawing an operation takes longer than checking it.
+
+use std::borrow::Borrow;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use tribunal_checker::long_registers::LongRegisters;
+use tribunal_history::{Event, Finding, Seq};
+
+use super::HistoryCheck;
+use super::decide::Decision;
+use super::resolve::ResolvedHistory;
+use super::streaming::SAMPLE_EVENTS;
+use tribunal_harness::output::recheck::TimelinePart;
+
+/// Number of events around the first finding, or at the beginning of a valid history.
+const MAIN_EVENTS: u64 = 4_000;
+
+/// Number of events around each further finding.
+const FURTHER_EVENTS: u64 = 400;
+
+impl HistoryCheck<'_> {
+    /// Returns the part of the history for the timeline; `None` if it shows the events of the decision.
+    pub(super) fn choose_timeline(
+        &self,
+        history: &ResolvedHistory<'_>,
+        decision: &Decision,
+    ) -> anyhow::Result<Option<TimelinePart>> {
+        let is_operation = |event: &Event| !matches!(event.into(), tribunal_history::EventView::Other(_));
+        let findings = &decision.verdict.findings;
+        // Faults and phases are drawn with the operations during them, and other findings with the rest of their object.
+        let is_plain =
+            decision.events.iter().all(is_operation) && LongRegisters::new(&decision.verdict.specification).is_some();
+
+        if decision.events.iter().any(is_operation) {
+            let is_cut = is_plain && decision.events.len() as u64 > SAMPLE_EVENTS;
+            let events = decision.events.iter().map(Ok::<_, !>);
+            return Ok(is_cut.then(|| select(events, findings)).transpose()?);
+        }
+        if decision.is_whole || !is_plain && findings.is_empty() {
+            return Ok(None);
+        }
+        let mut part = select(self.reopen(history)?, findings)?;
+        part.events.extend(decision.events.iter().cloned());
+        part.events.sort_by_key(Event::seq);
+        Ok(Some(part))
+    }
+}
+
+/// Returns the operations of the findings and those that begin near them, or else the first ones.
+fn select<E>(
+    events: impl Iterator<Item = Result<impl Borrow<Event>, E>>,
+    findings: &[Finding],
+) -> Result<TimelinePart, E> {
+    let operations = || findings.iter().flat_map(|finding| &finding.operations);
+    let named: BTreeSet<Seq> = operations().map(|operation| operation.invoked).collect();
+    let ends = findings
+        .iter()
+        .filter_map(|finding| finding.operations.iter().map(|one| one.invoked.0).max());
+    let mut ranges: Vec<Range<u64>> = Vec::new();
+    for end in ends {
+        let length = if ranges.is_empty() { MAIN_EVENTS } else { FURTHER_EVENTS };
+        ranges.push(end.saturating_sub(length / 2)..end.saturating_add(length / 2));
+    }
+
+    let mut part = TimelinePart {
+        events: Vec::new(),
+        is_beginning: true,
+    };
+    let mut open = BTreeSet::new();
+    let mut has_skipped = false;
+    for event in events {
+        let event = event?;
+        let event = event.borrow();
+        let seq = event.seq();
+        if ranges.is_empty() {
+            ranges.push(seq.0..seq.0.saturating_add(MAIN_EVENTS));
+        }
+        if open.is_empty() && ranges.iter().all(|range| range.end <= seq.0) {
+            break;
+        }
+
+        let is_shown = match event {
+            Event::Invoke(call) if named.contains(&seq) || ranges.iter().any(|range| range.contains(&seq.0)) => {
+                part.is_beginning &= !has_skipped;
+                open.insert(call.process)
+            }
+            Event::Invoke(_) => {
+                has_skipped = true;
+                false
+            }
+            Event::Ok(end) | Event::Fail(end) | Event::Info(end) => open.remove(&end.process),
+            _ => false,
+        };
+        part.events.extend(is_shown.then(|| event.clone()));
+    }
+    Ok(part)
+}

@@ -1,0 +1,276 @@
+//! The findings of a crash test, and the rules by which failing states share one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use regex_lite::Regex;
+use tribunal_history::report::FaultSummary;
+use tribunal_history::{AnomalyClass, Event, Finding, NodeId};
+use tribunal_reports::FileOperationRow;
+
+use super::execute::{ClusterExecutor, ExecutionRecord};
+use super::recording::CrashState;
+use super::recover::RestartOrder;
+use super::saved::SavedState;
+use super::series::{FindingKind, FindingSummary};
+use super::symptom::Symptom;
+use super::{explain, picture};
+use tribunal_harness::verdict::BuiltInProperty;
+
+const AFTER_A_CRASH: &str = "after a crash";
+
+/// A crash state from which the nodes did not recover.
+pub(super) struct FailedState {
+    pub state: CrashState,
+    pub symptom: Symptom,
+    pub history: Vec<Event>,
+    /// The end of each node's output during the recovery.
+    pub logs: BTreeMap<NodeId, String>,
+    pub conditions: BTreeSet<FailureCondition>,
+    /// Another order of the restarts, in which the same files recover.
+    pub harmless_order: Option<RestartOrder>,
+}
+
+/// Something that a failure may depend on. A finding with fewer conditions is simpler or more serious.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum FailureCondition {
+    /// This kind of change is lost.
+    Loses(String),
+    /// The crash comes in this step of the tour.
+    Step(String),
+    /// Level `ext4` does not allow the state.
+    Posix,
+    SecondCrash,
+    /// No operation has been acknowledged.
+    NoResponse,
+    /// No acknowledged write is lost, only data that a read returned after a plain kill.
+    ReadAfterKill,
+    /// The tour or the workload itself has failed, before any crash of all nodes.
+    DuringTour,
+}
+
+impl FailedState {
+    /// Returns true if it fails in the same way as `other`.
+    pub(crate) fn is_same_failure(&self, other: &Self) -> bool {
+        let needs_reads = |failed: &Self| failed.conditions.contains(&FailureCondition::ReadAfterKill);
+        self.symptom.is_same_symptom(&other.symptom) && needs_reads(self) == needs_reads(other)
+    }
+
+    pub(crate) fn is_possible_on_ext4(&self) -> bool {
+        !self.conditions.contains(&FailureCondition::Posix)
+    }
+
+    /// Returns the conditions that identify its cause. The step of the tour counts only if neither a message nor a lost change
+    /// does, since most bugs show in several steps.
+    pub(crate) fn causal_conditions(&self) -> BTreeSet<FailureCondition> {
+        let mut conditions = self.conditions.clone();
+        if self.symptom.cause.is_some() || conditions.iter().any(|one| matches!(one, FailureCondition::Loses(_))) {
+            conditions.retain(|condition| !matches!(condition, FailureCondition::Step(_)));
+        }
+        conditions
+    }
+}
+
+/// The failing states that share a cause, with the smallest of them.
+pub(super) struct CrashFinding {
+    pub kind: FindingKind,
+    pub symptom: Symptom,
+    pub conditions: BTreeSet<FailureCondition>,
+    pub states: u64,
+    pub headline: String,
+    pub finding: Finding,
+    /// `None` for a failure of the tour itself.
+    pub saved: Option<SavedState>,
+    pub rows: Vec<FileOperationRow>,
+    /// The crashes in `history`, for the timeline.
+    pub crashes: Vec<FaultSummary>,
+    pub history: Vec<Event>,
+    pub logs: BTreeMap<NodeId, String>,
+}
+
+impl CrashFinding {
+    /// Creates a finding without files. `when` is a phrase such as `after a crash`, and `cause` a clause for the headline.
+    pub(crate) fn new(mut symptom: Symptom, when: &str, cause: &str, explanation: &str, history: Vec<Event>) -> Self {
+        let property = BuiltInProperty::CrashRecovery.id();
+        let kind = symptom.finding_kind();
+        let (effect, mut finding) = match symptom.finding.take() {
+            Some(finding) => (symptom.detail.clone(), *finding),
+            None => {
+                let when_exactly = if when == AFTER_A_CRASH { "after the crash" } else { when };
+                let (initial, rest) = when_exactly.split_at(1);
+                let sentence = format!("{}{rest}, {}.", initial.to_uppercase(), symptom.describe());
+                let mut finding = Finding::new(property, AnomalyClass::BrokenPromise, sentence);
+                finding.time_ns = history.last().map_or(0, Event::time_ns);
+                (format!("{} {when}", symptom.kind), finding)
+            }
+        };
+        property.clone_into(&mut finding.property);
+
+        // The edges of a cycle must stay at the end of its sentence.
+        let mut lines = tribunal_reports::finding_lines(&finding);
+        lines[0] = format!("{} {explanation}", abbreviate_long_lists(&lines[0]));
+        finding.sentence = lines.join(" ");
+        Self {
+            kind,
+            symptom,
+            conditions: BTreeSet::new(),
+            states: 1,
+            headline: format!("{effect} · {cause}"),
+            finding,
+            saved: None,
+            rows: Vec::new(),
+            crashes: Vec::new(),
+            history,
+            logs: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn from_failed_state(failed: FailedState, executor: &ClusterExecutor<'_>) -> Self {
+        let cause = explain::describe_cause(&failed.state);
+        let explanation = explain::explain_failure(&failed) + &executor.variation.describe();
+        Self {
+            conditions: failed.causal_conditions(),
+            saved: Some(SavedState::new(
+                failed.state.to_recovery_input(executor.shared.plan.level),
+                executor,
+                &cause,
+                &explanation,
+            )),
+            rows: picture::file_operation_rows(&failed.state),
+            crashes: picture::crash_fault_summaries(&failed.state),
+            logs: failed.logs,
+            ..Self::new(failed.symptom, AFTER_A_CRASH, &cause, &explanation, failed.history)
+        }
+    }
+
+    pub(crate) fn summary(&self) -> FindingSummary {
+        let is_loss = |condition: &FailureCondition| matches!(condition, FailureCondition::Loses(_));
+        FindingSummary {
+            kind: self.kind.clone(),
+            loses_unsynced_data: self.conditions.iter().any(is_loss),
+            needs_posix: self.conditions.contains(&FailureCondition::Posix),
+        }
+    }
+
+    pub(crate) fn from_workload_failure(
+        symptom: Symptom,
+        execution: &ExecutionRecord,
+        history: Vec<Event>,
+        executor: &ClusterExecutor<'_>,
+    ) -> Self {
+        // The times of a history begin with its first operation.
+        let first_ns = execution.steps.first().map_or(0, |step| step.invoked_ns);
+        let time_ns = symptom
+            .finding
+            .as_ref()
+            .map_or(execution.end_ns, |finding| first_ns + finding.time_ns);
+        let (when, (cause, explanation)) = match execution.tour.visits.is_empty() {
+            true => (
+                "during the workload",
+                (symptom.detail.clone(), "This needed no fault.".to_owned()),
+            ),
+            false => (
+                "during the tour",
+                explain::describe_tour_until(&execution.tour, time_ns),
+            ),
+        };
+        Self {
+            conditions: [FailureCondition::DuringTour].into(),
+            states: 0,
+            logs: executor.log_tails(),
+            ..Self::new(
+                symptom,
+                when,
+                &cause,
+                &(explanation + &executor.variation.describe()),
+                history,
+            )
+        }
+    }
+
+    /// Says that the state does not always fail.
+    pub(crate) fn note_failure_rate(&mut self, failures: u32, recoveries: u32) {
+        let rate = format!("failed in {failures} of {recoveries} recoveries from the same files");
+        self.headline += &format!(" · it {rate}");
+        let lead = format!("This state {rate}, which suggests a race, or state outside {{data}}. ");
+        self.finding.sentence.insert_str(0, &lead);
+    }
+
+    /// Returns true if a failure has the same symptom, and meets all conditions of this finding.
+    pub(crate) fn explains(&self, symptom: &Symptom, conditions: &BTreeSet<FailureCondition>) -> bool {
+        self.symptom.is_same_symptom(symptom) && self.conditions.is_subset(conditions)
+    }
+
+    /// Returns true if the store has printed the same message after the same losses. When the crash came is then no reason
+    /// to list both findings.
+    pub(crate) fn is_same_cause(&self, other: &Self) -> bool {
+        let mut differences = self.conditions.symmetric_difference(&other.conditions);
+        self.symptom.is_same_symptom(&other.symptom)
+            && self.symptom.cause.is_some()
+            && differences.all(|one| matches!(one, FailureCondition::SecondCrash | FailureCondition::NoResponse))
+    }
+
+    /// Combines two findings of one cause. The more serious one remains as the example.
+    pub(crate) fn merge(self, other: Self) -> Self {
+        let (mut kept, dropped) = if other.severity_sort_key() < self.severity_sort_key() {
+            (other, self)
+        } else {
+            (self, other)
+        };
+        kept.states += dropped.states;
+        kept.conditions
+            .retain(|condition| dropped.conditions.contains(condition));
+        kept
+    }
+
+    /// Returns a key that sorts the most serious finding first, and among those one that can be started again.
+    pub(crate) fn severity_sort_key(&self) -> impl Ord + use<> {
+        use FailureCondition::{DuringTour, NoResponse, Posix, ReadAfterKill, SecondCrash};
+        let has = [ReadAfterKill, NoResponse, Posix, SecondCrash, DuringTour].map(|one| self.conditions.contains(&one));
+        (has, self.conditions.len())
+    }
+}
+
+/// Leaves out the middle of long lists. A recovery reads everything that the workload has written.
+fn abbreviate_long_lists(sentence: &str) -> String {
+    let list = Regex::new(r"\[((?:[^\s\[\]]+ ){4})(?:[^\s\[\]]+ ){4,}((?:[^\s\[\]]+ ){3}[^\s\[\]]+)\]");
+    list.expect("a valid pattern")
+        .replace_all(sentence, "[$1… $2]")
+        .into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finding(message: &str, conditions: &[FailureCondition]) -> CrashFinding {
+        let symptom = Symptom::with_message(
+            super::super::symptom::EXITS,
+            message,
+            Some(message).filter(|text| !text.is_empty()),
+        );
+        CrashFinding {
+            conditions: conditions.iter().cloned().collect(),
+            ..CrashFinding::new(symptom, "after a crash", &format!("{conditions:?}"), "", Vec::new())
+        }
+    }
+
+    #[test]
+    fn findings_with_same_message_and_data_loss_are_merged() {
+        let early = finding("the log is empty", &[FailureCondition::NoResponse]);
+        let second = finding("the log is empty", &[FailureCondition::SecondCrash]);
+        assert!(!early.is_same_cause(&finding("bad checksum", &[FailureCondition::SecondCrash])));
+        assert!(!early.is_same_cause(&finding(
+            "the log is empty",
+            &[FailureCondition::Loses("write log".into())]
+        )));
+        assert!(
+            !finding("", &[FailureCondition::NoResponse]).is_same_cause(&finding("", &[FailureCondition::SecondCrash]))
+        );
+        assert!(early.is_same_cause(&second));
+
+        let merged = early.merge(second);
+        assert!(merged.headline.contains("SecondCrash"), "{}", merged.headline);
+        assert_eq!(merged.states, 2);
+        assert!(merged.explains(&merged.symptom, &[FailureCondition::NoResponse].into()));
+    }
+}

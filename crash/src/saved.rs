@@ -1,0 +1,204 @@
+//! The directory of a finding, from which its crash state can be started again.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use itertools::Itertools as _;
+use serde::{Deserialize, Serialize};
+use tribunal_history::file::{replace, within};
+use tribunal_history::operation::pair;
+use tribunal_history::{Ending, Event, NodeId, Operation, Record, jsonl};
+use tribunal_workload::{Completion, FunctionRoles, Reply};
+use tribunal_world_process::NetworkMode;
+use tribunal_world_process::disk::model::FileTree;
+
+use super::execute::{ClusterExecutor, DEPTH_MAX};
+use super::finding::CrashFinding;
+use super::history::{ClientOperation, build_history};
+use super::nodes::ClusterFiles;
+use super::recording::CrashKind;
+use super::recover::{RecoveryInput, RestartOrder};
+use super::{SharedSearchState, WORKERS_DIR, search};
+use tribunal_harness::config::variation::SettingsVariation;
+use tribunal_harness::support::threads::lock;
+
+const STATE_FILE: &str = "crash-state.json";
+
+/// Number of recoveries from a saved state that must all succeed, since some states fail only sometimes.
+const RECOVERIES: u32 = 5;
+
+/// The contents of [`STATE_FILE`].
+#[derive(Clone, Serialize, Deserialize)]
+struct StateRecord {
+    order: RestartOrder,
+    keys: BTreeSet<String>,
+    depth: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    joined: Option<NodeId>,
+    variation: SettingsVariation,
+    cause: String,
+    explanation: String,
+}
+
+impl Record for StateRecord {
+    const FORMAT: &'static str = "tribunal-crash-state";
+    const VERSION: u32 = 1;
+}
+
+/// A crash state apart from its recording.
+pub(super) struct SavedState {
+    files: ClusterFiles,
+    /// `None` if the state cannot be started again: outside the private network, a cluster gets other addresses each time.
+    record: Option<StateRecord>,
+}
+
+/// Returns the directory with a node's data and log.
+pub(super) fn node_directory(finding: &Path, node: NodeId, nodes: usize) -> PathBuf {
+    match nodes {
+        1 => finding.to_owned(),
+        _ => finding.join(node.to_string()),
+    }
+}
+
+impl SavedState {
+    pub(crate) fn new(recovery: RecoveryInput, executor: &ClusterExecutor<'_>, cause: &str, explanation: &str) -> Self {
+        let is_repeatable = recovery.files.len() == 1 || executor.spec.cluster.network == NetworkMode::Private;
+        Self {
+            files: recovery.files,
+            record: is_repeatable.then(|| StateRecord {
+                order: recovery.order,
+                keys: recovery.keys,
+                depth: recovery.depth,
+                joined: recovery.joined,
+                variation: executor.variation.clone(),
+                cause: cause.to_owned(),
+                explanation: explanation.to_owned(),
+            }),
+        }
+    }
+
+    pub(crate) fn save(&self, directory: &Path) -> io::Result<()> {
+        for (node, files) in &self.files {
+            files.save(&node_directory(directory, *node, self.files.len()).join("data"))?;
+        }
+        let record = self.record.as_ref();
+        record.map_or(Ok(()), |record| {
+            replace(&directory.join(STATE_FILE), record.to_json().as_bytes())
+        })
+    }
+}
+
+/// Recovers from the state in the directory of a finding.
+pub(super) async fn recover_saved_state(shared: &SharedSearchState, directory: &Path) -> anyhow::Result<()> {
+    let loaded = load(directory, shared.test.spec.cluster.nodes);
+    let (record, mut recovery) =
+        loaded.map_err(|error| anyhow::anyhow!("cannot start {}: {error:#}", directory.display()))?;
+    let executor = ClusterExecutor::open(shared, record.variation, shared.dir.join(WORKERS_DIR).join("0"))?;
+    let Some(fresh) = search::prepare_initial_files(&executor).await? else {
+        return Ok(());
+    };
+
+    // The system file's own `files` have the paths and addresses of the earlier run.
+    for (node, files) in &mut recovery.files {
+        for path in executor.cluster.provided_files(*node) {
+            files.replace_from(&fresh[node], &path);
+        }
+    }
+
+    for _ in 0..RECOVERIES {
+        executor.kept_client.take();
+        let Some(execution) = executor.recover(&recovery, executor.spec.checks.liveness_bound).await? else {
+            break;
+        };
+        let mut results = lock(&shared.results);
+        *results.tried.entry(CrashKind::Workload).or_default() += 1;
+        results.witnesses += 1;
+        results.history = build_history(&recovery.before, &execution.steps);
+
+        if let Some(symptom) = execution.symptom {
+            let mut finding = CrashFinding::new(
+                symptom,
+                "after a crash",
+                &record.cause,
+                &record.explanation,
+                results.history.clone(),
+            );
+            finding.saved = Some(SavedState::new(recovery, &executor, &record.cause, &record.explanation));
+            finding.logs = executor.log_tails();
+            results.failed += 1;
+            results.findings.push(finding);
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn load(directory: &Path, nodes: u16) -> anyhow::Result<(StateRecord, RecoveryInput)> {
+    let record = StateRecord::load_within(directory, STATE_FILE)?;
+    let all = (1..=nodes).map(NodeId);
+    ensure!(
+        !record.order.first.is_empty() && record.order.all_at_once().first.into_iter().sorted().eq(all.clone()),
+        "it is not a state of {nodes} nodes; start it with `tribunal rerun`, which uses the settings of its run"
+    );
+    ensure!(
+        (1..DEPTH_MAX).contains(&record.depth),
+        "{STATE_FILE} has an invalid `depth`"
+    );
+
+    let mut files = ClusterFiles::new();
+    for node in all {
+        let data = node_directory(directory, node, nodes.into()).join("data");
+        files.insert(
+            node,
+            FileTree::load(&data).with_context(|| format!("cannot read {}", data.display()))?,
+        );
+    }
+
+    let events = jsonl::read(&within(directory, "history.jsonl")?.context("it has no history.jsonl")?)?;
+    let crash = events
+        .iter()
+        .position(|event| matches!(event, Event::Phase(_)))
+        .unwrap_or(events.len());
+    let recovery = RecoveryInput {
+        files,
+        order: record.order.clone(),
+        before: pair(&events[..crash])?
+            .into_iter()
+            .map(to_client_operation)
+            .map(Arc::new)
+            .collect(),
+        keys: record.keys.clone(),
+        depth: record.depth,
+        joined: record.joined,
+    };
+    Ok((record, recovery))
+}
+
+fn to_client_operation(operation: Operation) -> ClientOperation {
+    let completed_ns = operation.completed_ns.unwrap_or(0).max(operation.invoked_ns);
+    ClientOperation {
+        // The clients of the recovery have the low numbers.
+        client: u32::MAX - operation.process.0,
+        node: operation.node,
+        role: FunctionRoles::default().of(&operation.function, &operation.input),
+        function: operation.function,
+        input: operation.input,
+        completion: match operation.ending {
+            Ending::Ok => Some(Completion::Ok(Reply {
+                output: operation.output,
+                revision: operation.revision,
+                ..Reply::default()
+            })),
+            Ending::Fail => operation.cause.map(Completion::Fail),
+            _ => None,
+        },
+        invoked_ns: operation.invoked_ns,
+        completed_ns,
+        binding_ns: completed_ns,
+        is_read_back: false,
+        is_provisional: false,
+    }
+}

@@ -1,0 +1,604 @@
+//! Measures the outages of a run, and checks them against `--max-outage`.
+//!
+//! An outage is a time during the faults in which no write was acknowledged. Reads do not end it, since a node without a
+//! quorum may still serve them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use itertools::Itertools as _;
+use tribunal_history::fault::FaultRole;
+use tribunal_history::report::FaultSummary;
+use tribunal_history::time::moment;
+use tribunal_history::{Completion, Event, FaultKind, NemesisAction, NodeId, NodeState, Phase, ProcessId, Value};
+use tribunal_nemesis::walk::is_walk;
+use tribunal_workload::{FunctionRoles, Role};
+
+use crate::checks::coverage::fault_name;
+use crate::checks::liveness::{describe_stall, make_inconclusive};
+use crate::checks::load::MachineLoad;
+use crate::support::nanos;
+use crate::verdict::Assessed;
+use crate::verdict::{Assessment, BuiltInProperty, measurement_property};
+
+/// Shortest outage that is recorded. It limits their number to ten a second.
+const OUTAGE_MIN: Duration = Duration::from_millis(100);
+
+/// Time after the last acknowledged write within which a fault that starts can be the cause of an outage.
+const ONSET: Duration = Duration::from_secs(1);
+
+/// The times at which writes were acknowledged, reduced to the first one and the outages. It is fed one event at a time,
+/// because a long history is not held in memory.
+#[derive(Debug, Default)]
+pub struct WriteTimeline {
+    /// The time at which each open operation was invoked, and whether it writes.
+    open: BTreeMap<ProcessId, (u64, bool)>,
+    first_write_ns: Option<u64>,
+    /// The time since the last acknowledged write, while the workload runs.
+    current: Option<Outage>,
+    outages: Vec<Outage>,
+}
+
+#[derive(Clone, Debug)]
+struct Outage {
+    span_ns: Range<u64>,
+    /// True if a client was affected. Otherwise the workload may just have had nothing to write.
+    is_noticed: bool,
+}
+
+impl WriteTimeline {
+    pub(crate) fn add(&mut self, event: &Event, roles: &FunctionRoles) {
+        let now = event.time_ns();
+        match event {
+            Event::Phase(event) => {
+                self.end_outage();
+                self.current = (event.phase == Phase::Safety).then(|| Outage::starting_at(now));
+            }
+            Event::Invoke(invocation) => {
+                let role = roles.of(&invocation.function, &invocation.input);
+                if role != Role::WaitingRead {
+                    self.open.insert(invocation.process, (now, role.is_write()));
+                }
+                self.extend_outage(now, false);
+            }
+            Event::Fail(end) | Event::Info(end) => {
+                self.open.remove(&end.process);
+                self.extend_outage(now, true);
+            }
+            Event::Ok(end) => {
+                let Some((invoked_ns, is_write)) = self.open.remove(&end.process) else {
+                    return;
+                };
+                let has_waited = |since_ns: u64| now.saturating_sub(since_ns) >= nanos(OUTAGE_MIN);
+                self.extend_outage(now, has_waited(invoked_ns));
+                if !is_write || !has_written(end) {
+                    return;
+                }
+
+                self.first_write_ns.get_or_insert(now);
+                if let Some(outage) = &mut self.current {
+                    // A new write can end an outage while the operations that have suffered from it are still open.
+                    outage.is_noticed |=
+                        has_waited(outage.span_ns.start) && self.open.values().any(|(ns, _)| has_waited(*ns));
+                    self.end_outage();
+                    self.current = Some(Outage::starting_at(now));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the outages up to the time at which the clients stopped sending. After that, one request that waits for
+    /// its timeout would look like an outage.
+    pub(crate) fn until(&self, clients_stopped: Option<Duration>) -> Self {
+        let observed_ns = 0..clients_stopped.map_or(u64::MAX, nanos);
+        let outages = self.outages.iter().map(|outage| Outage {
+            span_ns: overlap(&outage.span_ns, &observed_ns),
+            is_noticed: outage.is_noticed,
+        });
+        Self {
+            first_write_ns: self.first_write_ns,
+            outages: outages.filter(Outage::is_recorded).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// An outage grows only with the events of clients.
+    fn extend_outage(&mut self, now: u64, is_noticed: bool) {
+        if let Some(outage) = &mut self.current {
+            outage.span_ns.end = now;
+            outage.is_noticed |= is_noticed;
+        }
+    }
+
+    fn end_outage(&mut self) {
+        self.outages.extend(self.current.take().filter(Outage::is_recorded));
+    }
+
+    /// Returns the measurement of the longest outage, unless no write was ever acknowledged. Partial partitions follow
+    /// the workload, so their outages are not part of it. Nor is an upgrade for which the clients have paused.
+    pub(crate) fn longest_outage(
+        &self,
+        faults: &[FaultSummary],
+        has_partial_partitions: bool,
+        pauses_for_upgrades: bool,
+    ) -> Option<Assessed> {
+        self.first_write_ns?;
+        let is_pause = |fault: &&FaultSummary| pauses_for_upgrades && fault.kind == FaultKind::Upgrade;
+        let pauses = Vec::from_iter(faults.iter().filter(is_pause).map(fault_span_ns));
+        let is_counted = |outage: &&Outage| pauses.iter().all(|pause| overlap(pause, &outage.span_ns).is_empty());
+        let counted = self.outages.iter().filter(is_counted);
+        let mut detail = match counted.max_by_key(|outage| span_duration(&outage.span_ns)) {
+            Some(outage) => describe_outage(&outage.span_ns, faults),
+            None => format!("none of {} ms or more", OUTAGE_MIN.as_millis()),
+        };
+        if has_partial_partitions {
+            detail += " (not counting the partial partitions)";
+        }
+        if !pauses.is_empty() {
+            detail += " (clients paused for the upgrades; to measure those, set --max-outage)";
+        }
+        Some(measurement_property("longest-outage", "Longest outage", detail))
+    }
+}
+
+impl Outage {
+    fn starting_at(time_ns: u64) -> Self {
+        Self {
+            span_ns: time_ns..time_ns,
+            is_noticed: false,
+        }
+    }
+
+    fn is_recorded(&self) -> bool {
+        self.is_noticed && span_duration(&self.span_ns) >= OUTAGE_MIN
+    }
+}
+
+/// Returns false for a write that has succeeded without changing anything.
+pub(super) fn has_written(end: &Completion) -> bool {
+    end.output.get("swapped").and_then(Value::as_bool) != Some(false)
+}
+
+fn span_duration(span_ns: &Range<u64>) -> Duration {
+    Duration::from_nanos(span_ns.end.saturating_sub(span_ns.start))
+}
+
+fn overlap(one: &Range<u64>, other: &Range<u64>) -> Range<u64> {
+    one.start.max(other.start)..one.end.min(other.end)
+}
+
+fn fault_span_ns(fault: &FaultSummary) -> Range<u64> {
+    fault.start_ns..fault.stop_ns.unwrap_or(u64::MAX)
+}
+
+/// Describes an outage, with the fault under which it began, or else the last one before it. Later faults only hit a
+/// cluster that was already down.
+fn describe_outage(span_ns: &Range<u64>, faults: &[FaultSummary]) -> String {
+    let onset_ns = span_ns.start..span_ns.end.min(span_ns.start.saturating_add(nanos(ONSET) + 1));
+    let is_active = |fault: &FaultSummary| !overlap(&onset_ns, &fault_span_ns(fault)).is_empty();
+    let was_injected = |fault: &FaultSummary| fault.effective || span_duration(&fault_span_ns(fault)) >= OUTAGE_MIN;
+    let earlier = faults
+        .iter()
+        .filter(|fault| fault.start_ns < onset_ns.end && was_injected(fault));
+    // Of equal maxima, this returns the last.
+    let cause = match earlier.max_by_key(|fault| is_active(fault)) {
+        None => "before any fault".to_owned(),
+        Some(fault) => {
+            let when = if is_active(fault) { "during" } else { "after" };
+            format!("{when} {} {}", fault_name(fault), fault.nodes.iter().join(" "))
+        }
+    };
+    let seconds = span_duration(span_ns).as_secs_f64();
+    let from = moment(span_ns.start);
+    format!("no write was acknowledged for {seconds:.1} s, beginning at {from} {cause}")
+}
+
+/// The check that a cluster serves again within a limit while only a minority of its nodes is faulty.
+pub(crate) struct AvailabilityCheck<'a> {
+    pub limit: Duration,
+    /// The smallest number of members that the cluster can have in this run.
+    pub members: usize,
+    pub events: &'a [Event],
+    pub faults: &'a [FaultSummary],
+    pub load: &'a MachineLoad,
+}
+
+impl AvailabilityCheck<'_> {
+    /// Returns the property itself, and the one that says whether a fault was long enough to test it.
+    pub(crate) fn properties(&self, writes: &WriteTimeline) -> [Assessed; 2] {
+        let limit = humantime::format_duration(self.limit);
+        let periods = self.minority_fault_periods();
+        let outages = writes.outages.iter().cartesian_product(&periods);
+        let outages = outages.map(|(outage, period)| overlap(&outage.span_ns, period));
+        let too_long = outages.filter(|span_ns| span_duration(span_ns) > self.limit);
+        // An outage that the machine cannot explain decides, however short it is.
+        let explained = too_long.map(|span_ns| (self.overload_explanation(&span_ns), span_ns));
+        let worst = explained.max_by_key(|(explanation, span_ns)| (explanation.is_none(), span_duration(span_ns)));
+
+        // A store that recovers only when the fault ends would pass any shorter fault.
+        let outlasts = |span_ns: &Range<u64>| {
+            periods
+                .iter()
+                .any(|period| span_duration(&overlap(span_ns, period)) > self.limit)
+        };
+        let is_test = |fault: &&FaultSummary| {
+            let span_ns = fault_span_ns(fault);
+            // A walk also spans its audits, in which no node is faulty. Its moves count on their own.
+            let lasts = match is_walk(&fault.fault) {
+                true => self
+                    .downtimes()
+                    .iter()
+                    .any(|down_ns| outlasts(&overlap(down_ns, &span_ns))),
+                false => outlasts(&span_ns),
+            };
+            fault.effective && fault.kind.group() != "maintenance" && lasts
+        };
+        let tests = self.faults.iter().filter(is_test).count();
+        let is_of_walk = |fault: &FaultSummary| is_walk(&fault.fault) || fault.role() == FaultRole::WalkMove;
+        let reason = match self.members {
+            0..3 => "a cluster needs three nodes to have a minority; raise --nodes".to_owned(),
+            _ if self.faults.iter().all(is_of_walk) && !self.faults.is_empty() => {
+                format!("no move of the walk lasted longer than {limit}; add `pause` to --nemesis")
+            }
+            _ => format!("no fault on a minority lasted longer than {limit}; raise --time-limit or --nemesis-interval"),
+        };
+
+        let mut available = BuiltInProperty::MaxOutage.property(match &worst {
+            None => Assessment::pass_if_observed(
+                tests,
+                |faults| {
+                    format!(
+                        "no outage under {} lasted longer than {limit}",
+                        faults.format_with_noun("such fault")
+                    )
+                },
+                &reason,
+            ),
+            Some((_, span_ns)) => Assessment::violated(format!(
+                "{} (the limit is {limit})",
+                describe_outage(span_ns, self.faults)
+            )),
+        });
+        if let Some((Some(explanation), _)) = worst {
+            make_inconclusive(&mut available, &explanation, "--max-outage");
+        }
+
+        let exercised = Assessment::pass_if_observed(
+            tests,
+            |faults| {
+                format!(
+                    "{} on a minority lasted longer than {limit}",
+                    faults.format_with_noun("fault")
+                )
+            },
+            reason,
+        );
+        [
+            available,
+            BuiltInProperty::MinorityFault.property(exercised.fail_if_untested()),
+        ]
+    }
+
+    /// Returns the property that writes succeed within the limit although every link is slow.
+    pub(crate) fn slow_links_property(&self, writes: &WriteTimeline) -> Assessed {
+        let limit = humantime::format_duration(self.limit);
+        let longest = writes
+            .outages
+            .iter()
+            .map(|outage| &outage.span_ns)
+            .max_by_key(|span_ns| span_duration(span_ns));
+        let Some(span_ns) = longest.filter(|span_ns| span_duration(span_ns) > self.limit) else {
+            let is_test = |fault: &&FaultSummary| fault.effective && span_duration(&fault_span_ns(fault)) > self.limit;
+            return BuiltInProperty::SlowLinks.property(Assessment::pass_if_observed(
+                self.faults.iter().filter(is_test).count(),
+                |nodes| {
+                    format!(
+                        "no outage lasted longer than {limit} while {} had slow links",
+                        nodes.format_with_noun("node")
+                    )
+                },
+                format!("no link was slow for longer than {limit}; raise --time-limit"),
+            ));
+        };
+
+        let sentence = format!(
+            "{} (the bandwidth explains up to {limit})",
+            describe_outage(span_ns, self.faults)
+        );
+        let mut property = BuiltInProperty::SlowLinks.property(Assessment::violated(sentence));
+        if let Some(explanation) = self.overload_explanation(span_ns) {
+            make_inconclusive(&mut property, &explanation, "--bandwidth");
+        }
+        property
+    }
+
+    fn overload_explanation(&self, span_ns: &Range<u64>) -> Option<String> {
+        let stall = self.load.longest_stall(span_ns).unwrap_or_default();
+        let stall = (span_duration(span_ns) <= self.limit + stall).then(|| describe_stall(stall));
+        stall.or_else(|| self.load.describe_cpu_starvation(span_ns))
+    }
+
+    /// Returns the periods from the end of a node's process until the node was ready again.
+    fn downtimes(&self) -> Vec<Range<u64>> {
+        let mut down_since = BTreeMap::new();
+        let mut downtimes = Vec::new();
+        for event in self.events {
+            let Event::Node(event) = event else { continue };
+            match event.state {
+                NodeState::Killed | NodeState::Exited => {
+                    down_since.entry(event.node).or_insert(event.time_ns);
+                }
+                NodeState::Ready => downtimes.extend(down_since.remove(&event.node).map(|ns| ns..event.time_ns)),
+                NodeState::Started | NodeState::Paused | NodeState::Resumed => {}
+            }
+        }
+        downtimes
+    }
+
+    /// Returns the periods in which only a minority is faulty. Each new fault begins a new period, because it may hit
+    /// the leader that was just elected. A node that was killed is faulty until it is ready again.
+    fn minority_fault_periods(&self) -> Vec<Range<u64>> {
+        let mut active: BTreeMap<u32, (FaultKind, &[NodeId])> = BTreeMap::new();
+        let mut down = BTreeSet::new();
+        let mut periods = Vec::new();
+        let mut since_ns = Some(0);
+        for event in self.events {
+            let is_new_fault = match event {
+                Event::Nemesis(event) => match event.action {
+                    NemesisAction::Start => active.insert(event.step, (event.kind, &event.nodes)).is_none(),
+                    NemesisAction::Stop => {
+                        active.remove(&event.step);
+                        false
+                    }
+                    NemesisAction::Effective | NemesisAction::NoEffect | NemesisAction::Error => continue,
+                },
+                Event::Node(event) => match event.state {
+                    NodeState::Killed | NodeState::Exited => down.insert(event.node),
+                    NodeState::Ready => {
+                        down.remove(&event.node);
+                        false
+                    }
+                    NodeState::Started | NodeState::Paused | NodeState::Resumed => continue,
+                },
+                _ => continue,
+            };
+            // These affect every node, whichever ones they name.
+            let affects_all =
+                |kind: FaultKind| matches!(kind, FaultKind::Bridge | FaultKind::Ring) || kind.group() == "membership";
+            let faulty = active
+                .values()
+                .flat_map(|(_, nodes)| *nodes)
+                .chain(&down)
+                .unique()
+                .count();
+            let is_minority = faulty * 2 < self.members && !active.values().any(|(kind, _)| affects_all(*kind));
+            if is_new_fault || !is_minority {
+                periods.extend(since_ns.take().map(|since_ns| since_ns..event.time_ns()));
+            }
+            if is_minority {
+                since_ns.get_or_insert(event.time_ns());
+            }
+        }
+        periods.extend(since_ns.map(|since_ns| since_ns..self.events.last().map_or(0, Event::time_ns)));
+        periods
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::{Fault, Invocation, NemesisEvent, Outcome, PhaseEvent, Schedule, Select, Seq};
+
+    use super::*;
+    use crate::checks::activity::ClientActivity;
+    use crate::checks::load::tests::{SECOND, busy_machine};
+
+    /// Returns 20 seconds of a history. Each second has a read that succeeds, and a write that succeeds outside `outage`.
+    /// Each pause has its seconds and its number of nodes.
+    fn history(outage: Range<u64>, pauses: &[(Range<u64>, u16)]) -> Vec<Event> {
+        let seq = Seq(0);
+        let process = ProcessId(0);
+        let phase = |time_ns, phase| Event::Phase(PhaseEvent { seq, time_ns, phase });
+        let mut events = vec![phase(0, Phase::Safety)];
+        for second in 0..20 {
+            let time_ns = second * SECOND;
+            for function in ["read", "write"] {
+                events.push(Event::Invoke(Invocation {
+                    seq,
+                    time_ns,
+                    process,
+                    node: NodeId(1),
+                    function: function.to_owned(),
+                    input: Value::Null,
+                }));
+                let fails = function == "write" && outage.contains(&second);
+                events.push(if fails { Event::Info } else { Event::Ok }(Completion::new(
+                    seq, time_ns, process,
+                )));
+            }
+            for (step, (seconds, nodes)) in (0..).zip(pauses) {
+                use NemesisAction::{Effective, Start, Stop};
+                let actions = [(seconds.start, Start), (seconds.start, Effective), (seconds.end, Stop)];
+                for (_, action) in actions.into_iter().filter(|(at, _)| *at == second) {
+                    events.push(Event::Nemesis(NemesisEvent {
+                        seq,
+                        time_ns,
+                        step,
+                        action,
+                        kind: FaultKind::Pause,
+                        fault: Fault::Pause { select: Select::All },
+                        nodes: (1..=*nodes).map(NodeId).collect(),
+                        detail: String::new(),
+                    }));
+                }
+            }
+        }
+        events.push(phase(30 * SECOND, Phase::Heal));
+        events
+    }
+
+    fn outcomes(events: &[Event], load: &MachineLoad) -> [Outcome; 2] {
+        properties(events, load).map(|property| property.verdict())
+    }
+
+    fn properties(events: &[Event], load: &MachineLoad) -> [Assessed; 2] {
+        let check = AvailabilityCheck {
+            limit: Duration::from_secs(4),
+            members: 3,
+            events,
+            faults: &tribunal_reports::fault_summaries(events, 30 * SECOND),
+            load,
+        };
+        check.properties(&ClientActivity::from_events(events, &FunctionRoles::default()).outages)
+    }
+
+    #[test]
+    fn outage_beyond_limit_fails_even_on_slow_links() {
+        BuiltInProperty::SlowLinks.assert_expected_outcomes([(3..6, 0..15), (3..9, 0..15), (3..6, 0..3)].map(
+            |(outage, slow)| {
+                let events = history(outage, &[(slow, 3)]);
+                let check = AvailabilityCheck {
+                    limit: Duration::from_secs(4),
+                    members: 3,
+                    events: &events,
+                    faults: &tribunal_reports::fault_summaries(&events, 30 * SECOND),
+                    load: &MachineLoad::default(),
+                };
+                check.slow_links_property(&ClientActivity::from_events(&events, &FunctionRoles::default()).outages)
+            },
+        ));
+    }
+
+    #[test]
+    fn outage_limit_applies_only_to_single_minority_fault() {
+        use Outcome::{Fail, Pass, Unknown, Vacuous};
+        for (outage, pauses, expected) in [
+            (3..6, vec![(2..10, 1)], [Pass, Pass]),
+            (3..7, vec![(2..10, 1)], [Fail, Pass]),
+            // The cluster has its full limit once the majority is back.
+            (3..13, vec![(2..10, 2)], [Vacuous, Fail]),
+            (3..15, vec![(2..10, 2)], [Fail, Fail]),
+            // Both faults are too short to show whether the cluster would have recovered without their end.
+            (3..9, vec![(2..5, 1), (6..9, 1)], [Vacuous, Fail]),
+            // The time after the clients have stopped does not count.
+            (18..20, vec![(2..10, 1)], [Pass, Pass]),
+        ] {
+            let events = history(outage.clone(), &pauses);
+            assert_eq!(
+                outcomes(&events, &MachineLoad::default()),
+                expected,
+                "{outage:?} {pauses:?}"
+            );
+        }
+        let events = history(3..7, &[(2..10, 1)]);
+        assert_eq!(outcomes(&events, &busy_machine(Some(0.9)))[0], Unknown);
+        assert_eq!(outcomes(&events, &busy_machine(Some(0.1)))[0], Fail);
+    }
+
+    #[test]
+    fn longest_outage_says_that_it_omits_partial_partitions() {
+        let activity = ClientActivity::from_events(&history(7..10, &[]), &FunctionRoles::default());
+        let detail = activity
+            .outages
+            .longest_outage(&[], true, false)
+            .expect("it wrote")
+            .detail();
+        assert!(detail.ends_with("(not counting the partial partitions)"), "{detail}");
+    }
+
+    #[test]
+    fn the_longest_outage_is_reported_with_its_fault() {
+        let longest = |outage| {
+            let events = history(outage, &[(2..4, 2), (6..9, 1)]);
+            let faults = tribunal_reports::fault_summaries(&events, 30 * SECOND);
+            ClientActivity::from_events(&events, &FunctionRoles::default())
+                .outages
+                .longest_outage(&faults, false, false)
+                .map(|property| property.detail())
+        };
+        for (outage, expected) in [
+            (
+                7..10,
+                "no write was acknowledged for 4.0 s, beginning at 6.000 s during pause n1",
+            ),
+            (
+                2..10,
+                "no write was acknowledged for 9.0 s, beginning at 1.000 s during pause n1 n2",
+            ),
+            (
+                12..13,
+                "no write was acknowledged for 2.0 s, beginning at 11.000 s after pause n1",
+            ),
+            (0..0, "none of 100 ms or more"),
+        ] {
+            assert_eq!(longest(outage).as_deref(), Some(expected));
+        }
+        assert_eq!(longest(0..20), None);
+    }
+
+    #[test]
+    fn walk_without_a_long_fault_does_not_test_the_limit() {
+        let mut schedule = Schedule::default();
+        tribunal_nemesis::walk::add_to(&mut schedule, Duration::ZERO..Duration::from_secs(20));
+        let mut events = history(0..0, &[(2..18, 0)]);
+        for event in &mut events {
+            if let Event::Nemesis(event) = event {
+                event.fault = schedule.steps[0].fault.clone();
+                event.kind = event.fault.kind();
+            }
+        }
+        let [served, exercised] = properties(&events, &MachineLoad::default());
+        assert_eq!(served.verdict(), Outcome::Vacuous);
+        assert!(exercised.detail().contains("add `pause` to --nemesis"), "{exercised:?}");
+    }
+
+    #[test]
+    fn outage_ends_when_the_clients_stop() {
+        let events = history(7..15, &[]);
+        let outages = ClientActivity::from_events(&events, &FunctionRoles::default()).outages;
+        for (stopped, expected) in [(20, "for 9.0 s"), (8, "for 2.0 s"), (6, "none of"), (3, "none of")] {
+            let outages = outages.until(Some(Duration::from_secs(stopped)));
+            let detail = outages.longest_outage(&[], false, false).expect("it wrote").detail();
+            assert!(detail.contains(expected), "{stopped}: {detail}");
+        }
+    }
+
+    #[test]
+    fn pause_for_an_upgrade_is_no_outage() {
+        let events = history(7..10, &[(6..9, 1)]);
+        let mut faults = tribunal_reports::fault_summaries(&events, 30 * SECOND);
+        faults[0].kind = FaultKind::Upgrade;
+        let outages = ClientActivity::from_events(&events, &FunctionRoles::default()).outages;
+        let longest = |pauses| {
+            outages
+                .longest_outage(&faults, false, pauses)
+                .expect("it wrote")
+                .detail()
+        };
+
+        assert!(longest(false).starts_with("no write was acknowledged for 4.0 s"));
+        assert!(longest(true).starts_with("none of 100 ms or more (clients paused"));
+    }
+
+    #[test]
+    fn outage_includes_time_with_pending_operations() {
+        let idle = MachineLoad::default();
+        let [served, exercised] = properties(&history(0..0, &[(2..10, 1)]), &idle);
+        let [untested, too_short] = properties(&history(0..0, &[(2..3, 1)]), &idle);
+
+        // Nothing times out. One write hangs from the third second on, and the next one starts in the ninth.
+        let mut events = history(0..0, &[(2..10, 1)]);
+        events.retain_mut(|event| match event {
+            Event::Invoke(hanging) if hanging.time_ns == 3 * SECOND && hanging.function == "write" => {
+                hanging.process = ProcessId(1);
+                true
+            }
+            _ => !(3 * SECOND..9 * SECOND).contains(&event.time_ns()),
+        });
+        let [hung, _] = properties(&events, &idle);
+        assert!(hung.detail().contains("for 7.0 s"), "{hung:?}");
+        BuiltInProperty::MaxOutage.assert_expected_outcomes([served, hung, untested]);
+        BuiltInProperty::MinorityFault.assert_expected_outcomes([exercised, too_short]);
+    }
+}

@@ -1,0 +1,280 @@
+//! Compares the contents of the nodes while there are no writes, for systems that a file describes.
+//!
+//! Clients of such a system may all be answered by the leader. The system's command `holds` asks each node alone, which
+//! shows replicas that differ, and which of them still has an element that no client can read any more.
+
+#![expect(clippy::disallowed_methods, reason = "real nodes are asked, in real time")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use itertools::Itertools as _;
+use tribunal_env::AsyncRuntime as _;
+use tribunal_history::text::listed;
+use tribunal_history::time::moment;
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId};
+use tribunal_reports::outage::add_excerpt;
+use tribunal_world_process::{Cluster, ToolRuntime};
+
+use crate::checks::agreement::grouped_by;
+use crate::support::{counted, grouped};
+use crate::verdict::Assessed;
+use crate::verdict::{Assessment, BuiltInProperty};
+
+/// Interval between polls of replicas that are still catching up.
+const LOOK: Duration = Duration::from_millis(200);
+
+/// The file with the contents of a node, beside its log.
+pub(crate) const DUMP_FILE: &str = "holds.txt";
+
+/// Limits of the differences that a finding shows: the sets of nodes, the lines of each, and their length.
+const GROUPS_MAX: usize = 6;
+const LINES_MAX: usize = 6;
+const LINE_CHARS_MAX: usize = 200;
+
+/// The contents of each node when there are no more writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeDumps {
+    /// The lines that the command printed for each node.
+    held: BTreeMap<NodeId, BTreeSet<String>>,
+    /// Why the nodes could not be compared, for people.
+    trouble: Option<String>,
+    /// The start of the comparison, if that was before the end of the run.
+    began_ns: Option<u64>,
+}
+
+impl NodeDumps {
+    /// Waits until all nodes hold the same, or have not come closer for `bound`; none if the system has no such command.
+    pub async fn at_rest(cluster: &Cluster, bound: Duration) -> Option<Self> {
+        let mut deadline = Instant::now() + bound;
+        let mut fewest = usize::MAX;
+        loop {
+            let mut found = Self::default();
+            for (node, lines) in cluster.holdings().await? {
+                match lines {
+                    Ok(lines) => drop(found.held.insert(node, lines.into_iter().collect())),
+                    Err(why) => found.trouble = Some(format!("{node} did not return its data: {why}")),
+                }
+            }
+
+            // A replica that is still catching up has not diverged.
+            let disputed = found.differing_items().len();
+            if found.trouble.is_none() && disputed < fewest {
+                fewest = disputed;
+                deadline = Instant::now() + bound;
+            }
+            if found.trouble.is_none() && found.held.values().all_equal() || Instant::now() > deadline {
+                return Some(found);
+            }
+            ToolRuntime::sleep(LOOK).await;
+        }
+    }
+
+    /// Marks the dumps as those of a comparison between two faults.
+    pub(crate) fn compared_from(self, time_ns: u64) -> Self {
+        Self {
+            began_ns: Some(time_ns),
+            ..self
+        }
+    }
+
+    /// Returns the lines that some nodes hold and others lack, in order.
+    fn differing_items(&self) -> Vec<&String> {
+        let all: BTreeSet<&String> = self.held.values().flatten().collect();
+        let is_disputed = |line: &&String| !self.held.values().all(|held| held.contains(*line));
+        all.into_iter().filter(is_disputed).collect()
+    }
+
+    /// Describes how the nodes differ, in a sentence without a full stop; none if they hold the same.
+    fn describe_divergence(&self) -> Option<String> {
+        let disputed = self.differing_items();
+        let first = disputed.first()?;
+        let of_first = self.held.iter().map(|(node, held)| {
+            let what = if held.contains(*first) { "present" } else { "absent" };
+            (*node, what.to_owned())
+        });
+        let each = self
+            .held
+            .iter()
+            .map(|(node, held)| format!("{node} has {}", counted(held.len(), "entry")));
+        Some(format!(
+            "{}; {} missing from some nodes, for example {:?}, which is {}",
+            each.collect::<Vec<_>>().join(", "),
+            match disputed.len() {
+                1 => "1 is".to_owned(),
+                number => format!("{} are", grouped(number as u64)),
+            },
+            first.chars().take(80).collect::<String>(),
+            grouped_by(of_first)
+        ))
+    }
+
+    /// Returns the property that the nodes hold the same.
+    pub fn assess(&self) -> Assessed {
+        BuiltInProperty::MembersAgree.property(match (&self.trouble, self.describe_divergence()) {
+            (Some(trouble), _) => Assessment::undecided(trouble),
+            (None, Some(difference)) => Assessment::violated(difference),
+            (None, None) if self.held.len() < 2 => Assessment::untested("there is only one node"),
+            (None, None) => Assessment::pass_if_observed(
+                self.held.values().next().map_or(0, BTreeSet::len),
+                |lines| format!("{} on each node", lines.format_with_noun("entry")),
+                "no node printed any data",
+            ),
+        })
+    }
+
+    /// Returns the finding that the nodes differ. `time_ns` is the end of the run.
+    pub(crate) fn finding(&self, time_ns: u64) -> Option<Finding> {
+        let difference = self.describe_divergence().filter(|_| self.trouble.is_none())?;
+        let when = self.began_ns.map_or_else(
+            || "At the end of the run".to_owned(),
+            |ns| format!("From {} on", moment(ns)),
+        );
+        let sentence = format!("The replicas diverged. {when}, {difference}.");
+        let mut finding = Finding::new("members-agree", AnomalyClass::MembersDiffer, sentence);
+        finding.time_ns = self.began_ns.unwrap_or(time_ns);
+        self.add_differences(&mut finding);
+        Some(finding)
+    }
+
+    /// Adds the lines that differ to a finding, by the nodes that have them.
+    pub fn add_differences(&self, finding: &mut Finding) {
+        let mut by_holders: BTreeMap<Vec<NodeId>, Vec<&String>> = BTreeMap::new();
+        for line in self.differing_items() {
+            let holders = self
+                .held
+                .iter()
+                .filter(|(_, held)| held.contains(line))
+                .map(|(node, _)| *node);
+            by_holders.entry(holders.collect()).or_default().push(line);
+        }
+
+        let mut shown = Vec::new();
+        for (holders, lines) in by_holders.iter().take(GROUPS_MAX) {
+            let others = self.held.keys().filter(|node| !holders.contains(node));
+            shown.push(format!(
+                "{} on {}, but not on {}:",
+                counted(lines.len(), "line"),
+                listed(holders),
+                listed(others)
+            ));
+            shown.extend(
+                lines
+                    .iter()
+                    .take(LINES_MAX)
+                    .map(|line| format!("  {:.LINE_CHARS_MAX$}", line.replace('\n', " "))),
+            );
+            shown.extend((lines.len() > LINES_MAX).then(|| "  …".to_owned()));
+        }
+        add_excerpt(
+            finding,
+            &format!("Lines that differ (each node's {DUMP_FILE} has all)"),
+            &shown,
+        );
+    }
+
+    /// Returns the contents of each node, unless they are the same.
+    pub(crate) fn differing_dumps(&self) -> impl Iterator<Item = (NodeId, String)> {
+        let differ = !self.held.values().all_equal();
+        self.held
+            .iter()
+            .filter(move |_| differ)
+            .map(|(node, lines)| (*node, lines.iter().join("\n") + "\n"))
+    }
+
+    /// Describes how many of the elements whose addition to a set was acknowledged each node lacks.
+    pub(crate) fn lacking(&self, events: &[Event]) -> Option<String> {
+        let operations = tribunal_history::operation::pair(events).ok()?;
+        let added = operations
+            .iter()
+            .filter(|operation| operation.function == "add" && operation.ending == Ending::Ok);
+        let added: BTreeSet<String> = added
+            .filter_map(|operation| Some(operation.input.get("value")?.to_string()))
+            .collect();
+        let lacks = self.held.iter().map(|(node, held)| {
+            let lacking = added.difference(held).count();
+            format!("{} on {node}", grouped(lacking as u64))
+        });
+        // A long history keeps no operations, which must not read as "nothing is missing".
+        (!self.held.is_empty() && !added.is_empty()).then(|| {
+            format!(
+                "; missing acknowledged elements: {}",
+                lacks.collect::<Vec<_>>().join(", ")
+            )
+        })
+    }
+}
+
+/// Returns the dumps of three nodes, for tests.
+pub(crate) fn node_dumps(held: [&[&str]; 3]) -> NodeDumps {
+    let lines = held.map(|lines| lines.iter().map(|line| (*line).to_owned()).collect());
+    NodeDumps {
+        held: (1..).map(NodeId).zip(lines).collect(),
+        ..NodeDumps::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::Outcome;
+
+    use super::*;
+
+    #[test]
+    fn replica_divergence_finding_names_an_element() {
+        let same = node_dumps([&["1", "2"], &["1", "2"], &["1", "2"]]);
+        assert_eq!((same.assess().verdict(), same.finding(0)), (Outcome::Pass, None));
+        assert_eq!(same.assess().detail(), "2 entries on each node");
+        let differ = node_dumps([&["1", "2"], &["1"], &["1", "2"]]);
+        assert_eq!(differ.assess().verdict(), Outcome::Fail);
+        assert_eq!(
+            differ.finding(7).map(|finding| finding.sentence).as_deref(),
+            Some(
+                "The replicas diverged. At the end of the run, n1 has 2 entries, n2 has 1 entry, n3 has 2 entries; 1 is \
+                 missing from some nodes, for example \"2\", which is present on n1 and n3, but absent on n2."
+            )
+        );
+        assert!(
+            differ
+                .finding(7)
+                .unwrap()
+                .context
+                .ends_with("1 line on n1 and n3, but not on n2:\n  2")
+        );
+        let silent = NodeDumps {
+            trouble: Some("n2 did not return its data: no".to_owned()),
+            ..differ
+        };
+        assert_eq!((silent.assess().verdict(), silent.finding(0)), (Outcome::Unknown, None));
+    }
+
+    #[test]
+    fn reports_missing_acknowledged_elements_per_node() {
+        let lines = r#"{"format":"tribunal-history","version":3}
+            {"type":"invoke","seq":0,"time_ns":1,"process":0,"node":"n1","function":"add","input":{"value":1}}
+            {"type":"ok","seq":1,"time_ns":2,"process":0,"output":null}
+            {"type":"invoke","seq":2,"time_ns":3,"process":0,"node":"n1","function":"add","input":{"value":2}}
+            {"type":"ok","seq":3,"time_ns":4,"process":0,"output":null}
+            {"type":"invoke","seq":4,"time_ns":5,"process":0,"node":"n1","function":"add","input":{"value":3}}"#;
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(file.path(), lines).expect("written");
+        let events = tribunal_history::jsonl::read(file.path()).expect("a history");
+        assert_eq!(node_dumps([&["1"], &["1"], &[]]).lacking(&[]), None);
+
+        let said = node_dumps([&["1", "2"], &["1"], &[]]).lacking(&events);
+        assert_eq!(
+            said.as_deref(),
+            Some("; missing acknowledged elements: 0 on n1, 1 on n2, 2 on n3")
+        );
+    }
+
+    #[test]
+    fn empty_replicas_do_not_count_as_agreement() {
+        let cases = [
+            node_dumps([&["1"]; 3]),
+            node_dumps([&["1"], &[], &[]]),
+            node_dumps([&[]; 3]),
+        ];
+        BuiltInProperty::MembersAgree.assert_expected_outcomes(cases.map(|dumps| dumps.assess()));
+    }
+}

@@ -1,0 +1,11 @@
+//! The faults that a run plans: its schedule, sequences, exclusions and triggers.
+
+pub mod moves;
+pub(crate) mod pauses;
+pub mod schedule;
+pub mod tables;
+#[cfg(test)]
+mod tests;
+pub mod trigger;
+pub mod trigger_set;
+pub(crate) mod walk;

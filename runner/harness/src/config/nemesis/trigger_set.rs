@@ -1,0 +1,43 @@
+//! The triggers of a run.
+
+use tribunal_history::{Fault, Select, Step};
+
+use super::trigger::{Event, Trigger, TriggerKind};
+use crate::config::spec::RunSpec;
+
+/// A kill whose nodes are chosen later.
+pub const KILL: Fault = Fault::Kill { select: Select::All };
+
+/// The triggers of a test.
+#[derive(Clone, Debug, Default)]
+pub struct TriggerSet {
+    pub triggers: Vec<Trigger>,
+    /// The steps of a sequence that wait for an event.
+    pub steps: Vec<(Step, Event)>,
+    /// True if crash points are recorded without being tried.
+    pub is_observed: bool,
+    /// True if the nodes get disks on which their file operations can be seen.
+    pub needs_disks: bool,
+}
+
+impl TriggerSet {
+    pub(crate) fn of_kind(&self, kind: TriggerKind) -> Vec<Trigger> {
+        self.triggers
+            .iter()
+            .filter(|trigger| trigger.kind == kind)
+            .cloned()
+            .collect()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.triggers.is_empty() && self.steps.is_empty() && !self.is_observed
+    }
+}
+
+/// Returns true unless the exclusions forbid this target for this fault.
+pub(crate) fn may_target(spec: &RunSpec, fault: &Fault, select: &Select) -> bool {
+    let exclusions = spec.nemesis.exclusions.iter();
+    exclusions
+        .filter(|exclusion| exclusion.applies_to(fault))
+        .all(|exclusion| exclusion.instead_of(select, spec.cluster.nodes).as_ref() == Some(select))
+}

@@ -1,0 +1,219 @@
+//! Checks that a run can walk between majorities, and completes a default run with a walk and a final restart.
+
+use anyhow::ensure;
+use tribunal_history::FaultKind;
+use tribunal_nemesis::Exclusion;
+use tribunal_nemesis::walk::{NAME, NODES_MIN};
+
+use super::RunRequest;
+use crate::config::capabilities::Capabilities;
+use crate::config::nemesis::walk::time_with_walk;
+use crate::config::search_table::ToleranceAssumption;
+use crate::config::spec::{OptionalFeature, RunSpec};
+
+/// A store spends most of a walk on elections, so only this part of its time counts toward `--min-ok`.
+const SERVING_SHARE: f64 = 0.1;
+
+/// Runs after the faults and the triggers are resolved.
+pub(super) fn resolve(spec: &mut RunSpec, request: &RunRequest<'_>, capabilities: &Capabilities) -> anyhow::Result<()> {
+    if has_default_faults(spec, request) {
+        complete_default_run(spec, capabilities);
+    }
+    if !spec.has_walk() {
+        return Ok(());
+    }
+
+    check_walk(spec, capabilities)?;
+    // The walk upgrades each node itself, and goes on between them.
+    spec.nemesis.kinds.remove(&FaultKind::Upgrade);
+    if spec.config.min_ok.is_none() {
+        let before = spec.walk_start().div_duration_f64(spec.time_limit);
+        let share = before + (1.0 - before) * SERVING_SHARE;
+        spec.checks.ok_min = ((spec.checks.ok_min as f64 * share) as u64).max(1);
+    }
+    Ok(())
+}
+
+fn check_walk(spec: &RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
+    ensure!(
+        spec.cluster.nodes >= NODES_MIN,
+        "{NAME} needs at least {NODES_MIN} nodes; raise --nodes"
+    );
+    ensure!(
+        capabilities.faults.contains(&FaultKind::Isolate) || capabilities.faults.contains(&FaultKind::Pause),
+        "{NAME} needs the fault isolate or pause, and this system supports neither"
+    );
+    Ok(())
+}
+
+/// Returns true if the run has faults, and only a flag for them or for the time limit could have chosen others.
+fn has_default_faults(spec: &RunSpec, request: &RunRequest<'_>) -> bool {
+    let config = &spec.config;
+    let has_own_faults = !request.selection.faults.is_empty()
+        || !spec.nemesis.triggers.is_empty()
+        || config.crash_test
+        || spec.clients.workload.profile().default_faults.is_some();
+    !has_own_faults && !spec.nemesis.kinds.is_empty() && !config.is_part_of_search && !spec.system.has_virtual_time
+}
+
+fn complete_default_run(spec: &mut RunSpec, capabilities: &Capabilities) {
+    if spec.config.is_short_of_time {
+        let reason = "the budget leaves out the majority walk, the quorum probes and the final restart; raise it";
+        spec.mark_unavailable(OptionalFeature::BeyondLimit, reason);
+    }
+    if spec.config.nemesis.is_some() || spec.config.time_limit.is_some() || spec.config.is_short_of_time {
+        // A flag with its default value is left out of the command that repeats the run, which would then be longer.
+        let flag = if spec.config.nemesis.is_some() && spec.config.time_limit.is_none() {
+            "nemesis"
+        } else {
+            "time-limit"
+        };
+        let record = &mut spec.record;
+        if !record.changed_flags.contains_key("nemesis") && !record.changed_flags.contains_key("time-limit") {
+            record.set_flag(flag, &record.flags[flag].clone());
+        }
+        return;
+    }
+
+    // Nodes that Tribunal has not started may serve other users too.
+    if spec.system.may_hold_old_data {
+        return;
+    }
+
+    let mut additions = Vec::new();
+    if spec.clients.workload.profile().supports_pile_ups && !spec.clients.limits.binds_keys {
+        spec.config.write_once_keys = true;
+        additions.push(("write-once-keys", true.to_string()));
+    }
+    if spec.nemesis.kinds.contains(&FaultKind::Kill) && spec.may_kill_all() && spec.tolerates_its_kills() {
+        spec.config.final_restart = true;
+        additions.push(("final-restart", true.to_string()));
+    }
+    if spec.config.quorum.is_none() {
+        spec.config.quorum = spec.usual_quorum_probes(capabilities);
+        additions.extend(spec.config.quorum.map(|promise| ("quorum", promise.name().to_owned())));
+    }
+
+    let spares_leader = |exclusion: &Exclusion| exclusion.is_leader() && exclusion.fault().is_none();
+    let is_name_taken = spec.checks.extensions.faults.contains_key(NAME);
+    if check_walk(spec, capabilities).is_ok() && !spec.nemesis.exclusions.iter().any(spares_leader) && !is_name_taken {
+        let longer = time_with_walk(spec.time_limit);
+        if spec.config.min_ok.is_none() {
+            spec.checks.ok_min = spec.checks.ok_min * longer.as_secs() / spec.time_limit.as_secs();
+        }
+        spec.time_limit = longer;
+        spec.nemesis.custom.push(NAME.to_owned());
+        additions.push(("nemesis", format!("{},{NAME}", spec.record.fault_list)));
+        additions.push(("time-limit", format!("{}s", longer.as_secs())));
+    }
+    if spec.cluster.nodes == 2 {
+        let reason = format!("2 nodes leave out the majority walk, which needs {NODES_MIN}");
+        spec.mark_unavailable(OptionalFeature::BeyondLimit, &reason);
+    }
+    spec.record
+        .flags
+        .extend(additions.into_iter().map(|(flag, value)| (flag.to_owned(), value)));
+}
+
+impl RunSpec {
+    /// Returns false if every kill is a power failure, which the system file rules out and no flag has asked for.
+    pub(crate) fn tolerates_its_kills(&self) -> bool {
+        let not_tolerated = &self.checks.extensions.search.not_tolerated;
+        !self.disk_model().loses_unsynced_writes()
+            || self.config.disk.is_some()
+            || !not_tolerated.contains(&ToleranceAssumption::PowerFailures)
+    }
+
+    /// Returns the run of the faults that are drawn before a walk or beside it.
+    pub(crate) fn without_walk(&self) -> Self {
+        let mut spec = self.clone();
+        spec.nemesis.custom.retain(|name| name != NAME);
+        if !self.walk_start().is_zero() {
+            spec.time_limit = self.walk_start();
+        }
+        spec
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_nemesis::walk::is_walk;
+
+    use super::*;
+    use crate::config::RunConfig;
+    use crate::config::settings::shell_flags;
+    use crate::fixtures::{resolved, resolved_config};
+
+    fn run(flags: &str) -> RunSpec {
+        resolved(&Vec::from_iter(flags.split_whitespace()), |_| {}).expect("valid flags")
+    }
+
+    #[test]
+    fn default_run_appends_walk_to_the_same_schedule() {
+        let mut steps = run("").schedule().steps;
+        let walk = steps.pop().expect("a step");
+        assert!(is_walk(&walk.fault));
+        assert_eq!((walk.at_ms, walk.duration_ms), (30_000, 20_000));
+        assert_eq!(steps, run("--time-limit=30s").schedule().steps);
+    }
+
+    #[test]
+    fn additions_follow_flags_and_survive_repetition() {
+        let additions = |spec: &RunSpec| [spec.has_walk(), spec.config.final_restart, spec.config.write_once_keys];
+        for (flags, expected) in [
+            ("", [true, true, true]),
+            ("--workload=append", [true, true, false]),
+            ("--exclude=kill:majority", [true, false, true]),
+            ("--exclude=leader", [false, false, true]),
+            ("--nodes=1", [false, true, true]),
+            ("--time-limit=30s", [false; 3]),
+            (
+                "--nemesis=kill,pause,isolate,isolate-inbound,isolate-outbound",
+                [false; 3],
+            ),
+            ("--nemesis=all", [false; 3]),
+            ("--workload=lease", [false; 3]),
+            ("--trigger=tour", [false; 3]),
+        ] {
+            let spec = run(flags);
+            assert_eq!(additions(&spec), expected, "{flags}");
+            for recorded in [&spec.record.flags, &spec.record.changed_flags] {
+                let again = run(&shell_flags(recorded).replace('\'', ""));
+                assert_eq!(additions(&again), expected, "{recorded:?}");
+                assert_eq!(
+                    (again.schedule(), again.checks.ok_min),
+                    (spec.schedule(), spec.checks.ok_min)
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn run_that_is_short_of_time_has_no_additions_and_says_so() {
+        let mut config = RunConfig::from_words(&[]);
+        config.is_short_of_time = true;
+        let spec = resolved_config(Default::default(), config, |_| {}).expect("valid flags");
+        assert!(!spec.has_walk() && !spec.config.final_restart && spec.is_unavailable(OptionalFeature::BeyondLimit));
+
+        let again = run(&shell_flags(&spec.record.changed_flags).replace('\'', ""));
+        assert_eq!(again.schedule(), spec.schedule());
+    }
+
+    #[test]
+    fn maintenance_is_scheduled_within_the_walk() {
+        let steps = run("--nemesis=majority-walk,compact").schedule().steps;
+        assert!(
+            is_walk(&steps[0].fault) && steps[0].duration_ms == 29_000 && steps.len() > 3,
+            "{steps:?}"
+        );
+    }
+
+    #[test]
+    fn walk_rejects_two_nodes() {
+        let error = resolved(&["--nemesis=majority-walk", "--nodes=2"], |_| {}).err();
+        assert_eq!(
+            error.as_deref(),
+            Some("majority-walk needs at least 3 nodes; raise --nodes")
+        );
+    }
+}

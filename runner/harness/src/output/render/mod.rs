@@ -1,0 +1,308 @@
+//! Writes the sentences of a report. This is the last step, and nothing reads or edits what it returns.
+
+mod headline;
+mod lanes;
+mod node_names;
+mod node_setup;
+mod power_failures;
+
+use std::path::Path;
+
+use itertools::Itertools as _;
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{AnomalyClass, Event, Finding, Outcome, Property, Report};
+use tribunal_reports::log_clues::{self, Warnings};
+use tribunal_reports::outage::{FailedRun, add_excerpt};
+use tribunal_reports::{EXCEPTIONS_PROPERTY, EXCEPTIONS_TITLE, VERSION_PROPERTY};
+use tribunal_world_process::cluster::PowerLoss;
+use tribunal_world_process::system::file::SystemFile;
+
+pub use self::headline::describe_finding;
+pub use self::headline::headline;
+use self::lanes::ClusterView;
+use self::power_failures::PowerFailures;
+use super::evidence::redact;
+use super::exceptions::survived_exceptions;
+use super::results::{RenderedTest, TestResults};
+use crate::checks::observations::ENDED_BEFORE_FINAL_READS;
+use crate::checks::status::StatusLog;
+use crate::verdict::outcome::ExitPolicy;
+use crate::verdict::{Assessed, BuiltInProperty, Cause, Excuse, Note, harness_status, identify_failures};
+use tribunal_reports::NodeLanes;
+use tribunal_world_process::system::file::StatusChecks;
+
+/// Number of findings that get evidence. Further ones nearly always have the same.
+const FINDINGS_MAX: usize = 20;
+
+/// Number of different crashes that get a finding.
+const CRASHES_MAX: usize = 5;
+
+/// What a report can draw on beside the results.
+#[derive(Clone, Copy, Default)]
+pub struct Sources<'a> {
+    /// The system file, whose secrets must not show.
+    pub file: Option<&'a SystemFile>,
+    /// The names that n1, n2 and so on have outside of Tribunal.
+    pub node_names: &'a [String],
+    pub real_nodes: Option<RealNodes<'a>>,
+    pub cluster: Option<ClusterTraces<'a>>,
+}
+
+/// What a run has recorded about its nodes, in any world.
+#[derive(Clone, Copy)]
+pub struct ClusterTraces<'a> {
+    pub events: &'a [Event],
+    pub statuses: &'a StatusLog,
+    pub checks: StatusChecks,
+}
+
+/// The traces that real processes have left.
+#[derive(Clone, Copy)]
+pub struct RealNodes<'a> {
+    /// The run directory, with their logs.
+    pub dir: &'a Path,
+    pub events: &'a [Event],
+    pub power_losses: &'a [PowerLoss],
+}
+
+/// The findings of a report.
+#[derive(Default)]
+struct ExplainedFindings {
+    findings: Vec<Finding>,
+    lanes: Vec<Option<NodeLanes>>,
+    /// For each finding of the results, the index of the one that stands for it.
+    positions: Vec<usize>,
+}
+
+/// Returns the row of a report.
+pub fn property(assessed: &Assessed) -> Property {
+    Property {
+        id: assessed.id().to_owned(),
+        title: assessed.title().as_text_to_render().to_owned(),
+        class: assessed.class(),
+        verdict: assessed.verdict(),
+        detail: detail_from(assessed.note(), assessed),
+    }
+}
+
+impl From<Assessed> for Property {
+    fn from(assessed: Assessed) -> Self {
+        property(&assessed)
+    }
+}
+
+/// Returns a note on its own, for an error or a notice.
+pub fn sentence(note: &Note) -> String {
+    note.as_text_to_render().to_owned()
+}
+
+/// Completes a note with what the user can do about the gap, if the property has one.
+fn detail_from(note: &Note, assessed: &Assessed) -> String {
+    let mut detail = sentence(note);
+    let Some(gap) = assessed.gap() else { return detail };
+
+    match gap.excuse() {
+        // Whatever ended the run is the true reason, so no other remedy applies.
+        Some(Excuse::EndedEarly) if detail == ENDED_BEFORE_FINAL_READS => return detail,
+        Some(Excuse::EndedEarly) => return format!("the run ended early: {detail}"),
+        _ => {}
+    }
+    detail.extend(gap.remedy().map(|remedy| format!("; {}", remedy.as_text_to_render())));
+    if gap.can_be_allowed() {
+        detail += &format!(" (to accept this, use --allow-untested {})", assessed.id());
+    }
+    detail
+}
+
+impl TestResults {
+    /// Returns the report.
+    pub fn render(mut self, policy: &ExitPolicy, sources: Sources<'_>) -> RenderedTest {
+        self.causes.resize(self.findings.len(), None);
+        if let Some(nodes) = sources.real_nodes {
+            self.add_outage_findings(nodes, sources.file);
+            self.course.exceptions = survived_exceptions(nodes.events, nodes.dir, self.run.nodes, &self.course.exits);
+        }
+        let mut failures = identify_failures(&self.properties, &self.findings, &self.causes);
+
+        let reword = |text: &str| redact(&node_names::with_names(text, sources.node_names), sources.file);
+        let mut explained = self.explain_findings(sources);
+        for failure in &mut failures {
+            failure.finding = failure.finding.map(|index| explained.positions[index]);
+        }
+        for step in explained.lanes.iter_mut().flatten().flat_map(|lanes| &mut lanes.steps) {
+            step.text = redact(&step.text, sources.file);
+        }
+        let findings = explained.findings.into_iter().map(|finding| Finding {
+            sentence: reword(&finding.sentence),
+            context: reword(&finding.context),
+            ..finding
+        });
+        let findings = findings.collect();
+
+        for exception in &mut self.course.exceptions {
+            exception.hide_secrets(|text| redact(text, sources.file));
+        }
+        let mut properties = [&self.properties[..], &self.notes(sources)].concat();
+        for property in &mut properties {
+            property.reword(|note| reword(note.as_text_to_render()).into());
+        }
+        properties.extend(node_names::legend(sources.node_names));
+
+        for fault in &mut self.faults {
+            fault.detail = node_names::with_names(&fault.detail, sources.node_names);
+        }
+        let report = Report {
+            verdict: policy.verdict(self.outcome(), reword(&self.headline)),
+            run: self.run,
+            properties: properties.iter().map(property).collect(),
+            findings,
+            operations: self.operations,
+            faults: self.faults,
+            leaders: self.leaders,
+            not_tried: self.not_tried,
+            commands: self.commands,
+            files: Vec::new(),
+        };
+        RenderedTest {
+            report,
+            properties,
+            failures,
+            lanes: explained.lanes,
+            course: self.course,
+        }
+    }
+
+    /// Adds a finding for each different crash, or else one for an outage, whose cause only the logs can name.
+    fn add_outage_findings(&mut self, nodes: RealNodes<'_>, file: Option<&SystemFile>) {
+        let violated = |wanted: BuiltInProperty| {
+            let mut all = self.properties.iter();
+            all.position(|one| wanted.matches(one) && one.verdict() == Outcome::Fail)
+        };
+        let run = || FailedRun::new(&self.faults, nodes.events, nodes.dir);
+        let has_crash = violated(BuiltInProperty::NoCrash).is_some();
+        let outages = [BuiltInProperty::Recovery, BuiltInProperty::Followers].map(violated);
+
+        if has_crash {
+            let run = run();
+            let exits = self.course.exits.iter().map(|exit| (exit, Cause::of_exit(exit)));
+            let exits = exits.unique_by(|(_, cause)| cause.parts().to_vec()).take(CRASHES_MAX);
+            let crashes = exits.filter_map(|(exit, cause)| Some((run.crash_finding(exit)?, Some(cause))));
+            let (findings, causes): (Vec<_>, Vec<_>) = crashes.unzip();
+
+            // As in the headline, only a violated invariant comes before a crash.
+            let invariants = self.findings.iter();
+            let index = invariants
+                .take_while(|one| one.class == AnomalyClass::BrokenPromise)
+                .count();
+            self.findings.splice(index..index, findings);
+            self.causes.splice(index..index, causes);
+        }
+
+        for (rank, index) in outages.into_iter().flatten().enumerate() {
+            // A crash also explains an outage.
+            let outage = (!has_crash && rank == 0).then(|| run().outage_finding(&property(&self.properties[index])));
+            let (finding, error) = outage.unzip();
+
+            let cause = Cause::of_error(error.flatten().map(|error| redact(&error, file)).as_deref());
+            let cause = self.properties[index].causes().iter().fold(cause, Cause::and);
+            self.properties[index].set_causes(vec![cause]);
+            self.causes.extend(finding.as_ref().map(|_| None));
+            self.findings.extend(finding);
+        }
+    }
+
+    /// Returns the findings, each with the evidence around it.
+    fn explain_findings(&self, sources: Sources<'_>) -> ExplainedFindings {
+        if self.findings.is_empty() {
+            return ExplainedFindings::default();
+        }
+
+        let cluster = ClusterView::new(self, sources);
+        let leading = match &cluster {
+            Some(cluster) => cluster.leading_findings(&self.findings),
+            None => (0..self.findings.len()).collect(),
+        };
+        let kept = leading.iter().copied().unique().collect_vec();
+        let mut findings = kept.iter().map(|index| self.findings[*index].clone()).collect_vec();
+
+        let explained = findings.iter_mut().zip(&kept).take(FINDINGS_MAX).map(|(finding, own)| {
+            let merged = (0..leading.len()).filter(|index| index != own && leading[*index] == *own);
+            cluster
+                .as_ref()?
+                .explain(finding, &merged.map(|index| &self.findings[index]).collect_vec())
+        });
+        let lanes = explained.collect();
+        self.add_traces_of_processes(&mut findings, kept.iter().map(|index| &self.causes[*index]), sources);
+        ExplainedFindings {
+            findings,
+            lanes,
+            positions: leading
+                .iter()
+                .filter_map(|own| kept.iter().position(|index| index == own))
+                .collect(),
+        }
+    }
+
+    /// Adds the likely mistakes, power failures, exceptions and warnings to the findings, which have these causes.
+    fn add_traces_of_processes<'a>(
+        &self,
+        findings: &mut [Finding],
+        causes: impl Iterator<Item = &'a Option<Cause>>,
+        sources: Sources<'_>,
+    ) {
+        if let Some(nodes) = sources.real_nodes {
+            if let Some(file) = sources.file {
+                node_setup::add_likely_mistakes(findings, &self.faults, file);
+            }
+            let power_failures = PowerFailures::new(nodes, self.run.nodes);
+            let first_fault = self.faults.first().filter(|_| self.outcome() == RunOutcome::Violation);
+            let warnings = first_fault.map(|fault| Warnings::read(nodes.dir, self.run.nodes, fault.start_ns));
+
+            for (finding, cause) in findings.iter_mut().zip(causes).take(FINDINGS_MAX) {
+                let mut exits = self.course.exits.iter();
+                let crashed = exits.find(|exit| cause.as_ref() == Some(&Cause::of_exit(exit)));
+                power_failures.add_to(finding, crashed.map(|exit| exit.process().0));
+
+                let exceptions = self
+                    .course
+                    .exceptions
+                    .iter()
+                    .filter(|one| one.is_before(finding.time_ns));
+                add_excerpt(
+                    finding,
+                    EXCEPTIONS_TITLE,
+                    &exceptions.map(ToString::to_string).collect_vec(),
+                );
+                warnings.iter().for_each(|warnings| warnings.add_to(finding));
+            }
+        }
+    }
+
+    /// Returns the rows that only inform, and that the reader of a failure needs.
+    fn notes(&self, sources: Sources<'_>) -> Vec<Assessed> {
+        let exceptions = &self.course.exceptions;
+        let mut notes = Vec::from_iter(
+            (!exceptions.is_empty())
+                .then(|| harness_status(EXCEPTIONS_PROPERTY, EXCEPTIONS_TITLE, Ok(exceptions.iter().join("\n")))),
+        );
+        if self.outcome() == RunOutcome::Violation {
+            let version = sources.real_nodes.and_then(|nodes| log_clues::version_line(nodes.dir));
+            notes.extend(version.map(|line| harness_status(VERSION_PROPERTY, "Version in the log", Ok(line))));
+            notes.extend(sources.file.and_then(node_setup::note));
+        }
+        notes
+    }
+}
+
+impl Assessed {
+    /// Returns the rendered sentence, for tests.
+    pub fn detail(&self) -> String {
+        property(self).detail
+    }
+}
+
+/// Shortens an error for a summary.
+#[cfg(feature = "bundled")]
+pub fn first_line(message: &str) -> String {
+    message.lines().next().unwrap_or_default().to_owned()
+}
