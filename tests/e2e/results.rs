@@ -174,7 +174,7 @@ fn rewording_a_stored_campaign_changes_no_id_status_picture_or_exit_code() {
     let Some(dir) = store() else { return };
     let dir = dir.path();
     let toy = "nemesis = 'none'\nfinal-restart = true\ntime-limit = '2s'\nliveness-bound = '3s'\nmin-ok = 1";
-    let simulated = "world = 'simulation'\nnodes = 3\ntime-limit = '4s'\nnemesis = 'none'\ndefect = 'follower-serves-linearizable-read'";
+    let simulated = "world = 'simulation'\nnodes = 3\ntime-limit = '8s'\nnemesis = 'none'\ndefect = 'follower-serves-linearizable-read'";
     let campaign = format!(
         "seeds = 1\n\
          [[runs]]\nsystem = ['store.toml:flaw=crashes', 'store.toml:flaw=unreadable']\n{toy}\n\
