@@ -581,7 +581,7 @@ fn reads_a_sentence(code: &str) -> bool {
 /// Rewording must change no verdict, ID or exit code. The compiler keeps the module that renders private to the output layer.
 #[test]
 fn layers_that_decide_read_no_sentence() {
-    let may_read = ["runner/harness/src/output/render/", "batch/src/batch/earlier/"];
+    let may_read = ["runner/harness/src/output/render/", "batch/src/batch/stored/"];
 
     for (path, lines) in runner_code() {
         let product = lines.iter().take_while(|line| !line.ends_with("mod tests {"));

@@ -1,23 +1,34 @@
 use tempfile::TempDir;
 use tribunal_harness::fixtures::{ROWS, Recorded};
-use tribunal_harness::verdict::outcome::{ExitPolicy, PropertySum, exit_code};
+use tribunal_harness::verdict::outcome::ExitPolicy;
 use tribunal_history::campaign::{CampaignPlan, CampaignRun, Shard};
 use tribunal_history::{Outcome, Report};
 
-use crate::batch::earlier::tests::failures;
 use crate::batch::plan::runs;
+use crate::batch::record::RunRecord;
 use crate::batch::results::Results;
-use crate::batch::summary::Comparison;
+use crate::batch::stored::read_run;
+use crate::batch::stored::tests::failures;
 use crate::batch::summary::tests as campaign;
+use crate::batch::summary::{Comparison, Tally};
 use crate::campaigns::Shards;
 use crate::search::summary::SearchSummary;
 
 fn repeat_of(run: &Report) -> u8 {
-    let mut sum = PropertySum::default();
-    for _ in 0..2 {
-        sum.add_repetition(run.verdict.outcome, &run.properties);
+    let mut tally = Tally::of_repetitions("run", Vec::new());
+    for seed in 1..=2 {
+        tally.add(&record_of(run, seed));
     }
-    exit_code(sum.outcome())
+    tally.summarize(&ExitPolicy::default(), Vec::new(), false).exit_code
+}
+
+fn record_of(run: &Report, seed: u64) -> RunRecord {
+    read_run(&CampaignRun {
+        outcome: run.verdict.outcome,
+        properties: run.properties.clone(),
+        failures: failures(run, "none"),
+        ..campaign::run(seed, &[], Outcome::Pass)
+    })
 }
 
 /// Stores the same run under each seed of a shard.
@@ -29,15 +40,7 @@ fn stored_results(run: &Report, shard: Shard) -> (TempDir, Results) {
     };
     let mut results = Results::open(dir.path(), plan.clone()).expect("an empty directory");
     for (_, seed) in runs(&plan) {
-        let stored = CampaignRun {
-            outcome: run.verdict.outcome,
-            properties: run.properties.clone(),
-            failures: failures(run, "none"),
-            ..campaign::run(seed, &[], Outcome::Pass)
-        };
-        results
-            .append(&crate::batch::earlier::read_run(&stored))
-            .expect("written");
+        results.append(&record_of(run, seed)).expect("written");
     }
     (dir, results)
 }

@@ -14,7 +14,7 @@ use super::saved::SavedState;
 use super::series::{FindingKind, FindingSummary};
 use super::symptom::Symptom;
 use super::{explain, picture};
-use tribunal_harness::verdict::BuiltInProperty;
+use tribunal_harness::verdict::{BuiltInProperty, FailureId};
 
 const AFTER_A_CRASH: &str = "after a crash";
 
@@ -142,10 +142,24 @@ impl CrashFinding {
         }
     }
 
+    /// Returns the identity that the same failure has in a live run, if it can occur there.
+    pub(crate) fn id(&self) -> FailureId {
+        match &self.kind {
+            FindingKind::History(property) => FailureId::of_finding(property, &self.finding),
+            FindingKind::Exit(_, cause) => {
+                FailureId::of_property(BuiltInProperty::NoCrash.id()).with_cause(Some(cause))
+            }
+            FindingKind::Divergence => FailureId::divergence(),
+            FindingKind::Other(cause) => {
+                FailureId::of_finding(&self.finding.property, &self.finding).with_cause(Some(cause))
+            }
+        }
+    }
+
     pub(crate) fn summary(&self) -> FindingSummary {
         let is_loss = |condition: &FailureCondition| matches!(condition, FailureCondition::Loses(_));
         FindingSummary {
-            kind: self.kind.clone(),
+            id: self.id(),
             loses_unsynced_data: self.conditions.iter().any(is_loss),
             needs_posix: self.conditions.contains(&FailureCondition::Posix),
         }

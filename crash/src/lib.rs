@@ -59,7 +59,7 @@ use tribunal_world_process::Harness;
 use self::finding::CrashFinding;
 use self::plan::CrashPlan;
 use self::results::SearchResults;
-pub use self::series::{CrashSeries, FindingKind, FindingSummary};
+pub use self::series::{CrashSeries, FindingSummary};
 use tribunal_harness::backend::{Test, files};
 use tribunal_harness::execution::{Progress, Stage};
 use tribunal_harness::output::RunError;

@@ -3,10 +3,11 @@
 use std::io;
 use std::path::Path;
 
+use itertools::Itertools as _;
 use tribunal_history::file::replace;
 use tribunal_history::operation::pair;
 use tribunal_history::report::{RunOutcome, RunSummary};
-use tribunal_history::{Event, Report, jsonl};
+use tribunal_history::{Event, PropertyClass, Report, jsonl};
 use tribunal_reports::outage::add_excerpt;
 use tribunal_reports::{FILE_OPERATIONS_FILE, grouped, plural};
 use tribunal_world_process::cluster::stack_trace;
@@ -14,13 +15,14 @@ use tribunal_world_process::cluster::stack_trace;
 use super::finding::CrashFinding;
 use super::properties::{describe_limits, properties, sum_coverage};
 use super::saved::node_directory;
-use super::{FindingKind, SearchResults, SharedSearchState};
+use super::series::FindingKind;
+use super::{SearchResults, SharedSearchState};
 use tribunal_harness::output::run_dir::RunDir;
 use tribunal_harness::output::{RunError, Sources, TestResults, evidence};
 use tribunal_harness::support::nanos;
 use tribunal_harness::verdict::outcome::ExitPolicy;
-use tribunal_harness::verdict::severity;
 use tribunal_harness::verdict::untested::describe_untested;
+use tribunal_harness::verdict::{TestFailure, severity};
 
 /// The history of the last state whose check gave no verdict.
 pub(super) const UNDECIDED_FILE: &str = "undecided.jsonl";
@@ -91,11 +93,6 @@ pub(super) fn write(
     draft.properties = properties(&results, spec, shared.harness.errors());
     draft.properties.sort_by_key(|property| severity(property.verdict()));
     draft.findings = results.findings.iter().map(|one| one.finding.clone()).collect();
-    let causes = results.findings.iter().map(|one| match one.kind {
-        FindingKind::History(_) => None,
-        _ => Some(one.symptom.full_cause()),
-    });
-    draft.causes = causes.collect();
     draft.faults = results
         .findings
         .first()
@@ -133,8 +130,22 @@ pub(super) fn write(
         ..Sources::default()
     };
     let mut rendered = draft.render(policy, sources);
+    rendered.failures.retain(|failure| failure.finding.is_none());
+    rendered.failures.splice(..0, failures(&results.findings));
     rendered.write(dir, events, &[])?;
     Ok(rendered.report)
+}
+
+/// Returns the distinct failures among the findings. The report lists all of them under one property, which says too little.
+fn failures(findings: &[CrashFinding]) -> Vec<TestFailure> {
+    let failures = findings.iter().enumerate().map(|(index, finding)| TestFailure {
+        id: finding.id(),
+        class: PropertyClass::Safety,
+        after: (index > 0).then(|| findings[0].id()),
+        finding: Some(index),
+        output: finding.symptom.cause.as_ref().and_then(|cause| cause.output().cloned()),
+    });
+    failures.unique_by(|failure| failure.id.to_string()).collect()
 }
 
 fn save_finding(finding: &CrashFinding, directory: &Path) -> io::Result<()> {

@@ -7,7 +7,7 @@ use tribunal_history::NodeId;
 
 use super::queue::TryCounts;
 use super::symptom::Symptom;
-use tribunal_harness::verdict::Cause;
+use tribunal_harness::verdict::{Cause, FailureId};
 
 /// What the crash tests of a series have done so far. A test that stands alone has an empty one.
 #[derive(Default)]
@@ -21,7 +21,7 @@ pub struct CrashSeries {
 
 /// What a search needs to know about a finding, besides its part of the report.
 pub struct FindingSummary {
-    pub kind: FindingKind,
+    pub id: FailureId,
     pub loses_unsynced_data: bool,
     /// True if level `ext4` does not allow its state.
     pub needs_posix: bool,
@@ -29,7 +29,7 @@ pub struct FindingSummary {
 
 /// The way in which a finding of a crash test shows, in the terms of a live run where it has them.
 #[derive(Clone, Debug)]
-pub enum FindingKind {
+pub(super) enum FindingKind {
     /// The check with this ID has rejected the history.
     History(String),
     /// This node has exited.

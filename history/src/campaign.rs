@@ -1,12 +1,16 @@
 //! Campaigns: many runs that are defined in one file. `campaign.json` has the plan, `runs.jsonl` a line for each
 //! finished run, and `summary.json` the results.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::FaultKind;
 use crate::record::Record;
 use crate::report::{Property, PropertyClass, RunOutcome};
+
+/// The block of a sweep, whose seeds are in none.
+pub const NO_BLOCK: u64 = 0;
 
 /// Plan of a campaign (`campaign.json`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,6 +156,12 @@ pub struct CampaignSummary {
     /// How often each failure has shown, over a series of campaigns. The summaries of earlier releases have none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rates: Vec<RecordedRate>,
+    /// In a sweep: the faults that were tried, and those of them that took effect.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub faults: BTreeMap<FaultKind, [u64; 2]>,
+    /// In a sweep: the counts of rare events, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub counters: BTreeMap<String, u64>,
 }
 
 impl CampaignSummary {

@@ -102,7 +102,7 @@ pub use report::{Outcome, Property, PropertyClass, Report};
 #[doc(hidden)]
 pub use sequence::{Sequence, SequenceStep};
 #[doc(hidden)]
-pub use simulated::{Environment, FailingSeed, SeedOutcome, SimulatedPlan, SweepSummary, TraceSummary};
+pub use simulated::{Environment, FailingSeed, SimulatedPlan, SweepSummary, TraceSummary};
 pub use value::Value;
 #[doc(hidden)]
 pub use view::{CompletionView, EventView, InvocationView, ValueView};

@@ -128,35 +128,6 @@ impl Record for TraceSummary {
     const VERSION: u32 = 1;
 }
 
-/// Result of one seed of a sweep.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct SeedOutcome {
-    /// The seed.
-    pub seed: u64,
-    /// Outcome of the run.
-    pub outcome: RunOutcome,
-    /// Summary in one line.
-    pub headline: String,
-    /// Hash of everything that happened, hexadecimal.
-    pub hash: String,
-    /// Operations that succeeded.
-    pub ok: u64,
-    /// Duration in nanoseconds of virtual time.
-    pub lasted_ns: u64,
-    /// Faults that were tried, and those of them that took effect.
-    pub faults: BTreeMap<FaultKind, [u64; 2]>,
-    /// Counts of rare events, by name.
-    pub counters: BTreeMap<String, u64>,
-    /// Run directory; none if it was not written.
-    pub dir: Option<String>,
-}
-
-impl Record for SeedOutcome {
-    const FORMAT: &'static str = "tribunal-seed";
-    const VERSION: u32 = 1;
-}
-
 /// Results of a sweep over seeds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

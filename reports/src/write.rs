@@ -11,12 +11,11 @@ use std::path::{Path, PathBuf};
 use tribunal_history::event::{Completion, Invocation};
 use tribunal_history::file::{make_executable, replace, within};
 use tribunal_history::{
-    DrawnOperation, Ending, Event, Finding, Manifest, ProcessId, Record as _, RecordError, Report, Seq, Sequence,
-    SweepSummary, jsonl,
+    DrawnOperation, Ending, Event, Finding, Manifest, ProcessId, Record as _, RecordError, Report, Seq, Sequence, jsonl,
 };
 
 use crate::html::{self, Annotate};
-use crate::{JunitError, NodeLanes, TraceStates, campaign, junit, summary, svg};
+use crate::{JunitError, NodeLanes, TraceStates, junit, summary, svg};
 
 /// Writes `report.html`, `junit.xml`, `summary.md`, `findings/<n>/…` (n from 1) and `report.json` into the run
 /// directory `dir`, and returns their relative paths. They are added to the report's `files`. Findings of an earlier
@@ -137,12 +136,9 @@ fn write_pages(
     traces: &[Option<Sequence>],
     annotate: Annotate,
 ) -> Result<(), RebuildError> {
-    // Only a sweep has a summary, and only a run has a manifest.
+    // Only a run has a manifest.
     let manifest = Manifest::load_within(dir, "run.json").ok();
-    let page = match SweepSummary::load_within(dir, campaign::SUMMARY_FILE) {
-        Ok(sweep) => campaign::sweep::page(report, &sweep, dir),
-        Err(_) => html::render_run_page(report, events, traces, Some(dir), annotate),
-    };
+    let page = html::render_run_page(report, events, traces, Some(dir), annotate);
     replace_file(&dir.join("report.html"), page.as_bytes())?;
     replace_file(&dir.join("junit.xml"), junit(report)?.as_bytes())?;
     replace_file(

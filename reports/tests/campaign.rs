@@ -54,6 +54,8 @@ fn summary(failures: Vec<SeenFailure>) -> CampaignSummary {
         detail: "counted".to_owned(),
     };
     CampaignSummary {
+        faults: Default::default(),
+        counters: Default::default(),
         rates: Vec::new(),
         name: "nightly".to_owned(),
         block: 9,

@@ -8,12 +8,12 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Component, Path, PathBuf};
 
-use tribunal_clients::redact_argument;
 use tribunal_history::campaign::{CampaignPlan, CampaignRun, Shard};
 use tribunal_history::{Record as _, RecordError, file};
 
-use super::plan::{CASES_MAX, RUNS_MAX, contains, redact_cases, sanitize_name};
+use super::plan::{CASES_MAX, RUNS_MAX, contains, sanitize_name};
 use super::record::RunRecord;
+use super::stored;
 
 /// Name of the file with the plan.
 pub(super) const PLAN_FILE: &str = "campaign.json";
@@ -190,12 +190,7 @@ pub(crate) fn load_plan(path: &Path) -> Result<CampaignPlan, FolderError> {
         path: path.to_owned(),
         source,
     })?;
-
-    // Earlier releases recorded the secrets in options.
-    redact_cases(&mut plan.cases);
-    for accepted in &mut plan.accepted {
-        accepted.system = accepted.system.as_deref().map(redact_argument);
-    }
+    stored::redact_plan(&mut plan);
 
     match describe_invalid_value(&plan) {
         None => Ok(plan),
@@ -323,12 +318,7 @@ fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<RunRecord, InvalidRun> {
         return Err(InvalidRun::OutsideDirectory);
     }
 
-    // Earlier releases recorded the secrets in options.
-    if run.command.contains(".toml:") {
-        for word in shlex::split(&run.command).unwrap_or_default() {
-            run.command = run.command.replace(&word, &redact_argument(&word));
-        }
-    }
+    stored::redact_run(&mut run);
     RunRecord::from_line(run, line).ok_or(InvalidRun::Results)
 }
 
@@ -435,7 +425,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("out");
         let mut first = Folder::open(&path, &mut plan(1)).expect("a new folder");
-        first.append(&crate::batch::earlier::read_run(&run(1))).expect("writes");
+        first.append(&stored::read_run(&run(1))).expect("writes");
         assert_matches!(Folder::open(&path, &mut plan(1)), Err(FolderError::Busy { .. }));
         first.log.write_all(b"{\"format\":\"tribunal-camp").expect("writes");
         drop(first);
@@ -445,9 +435,7 @@ mod tests {
         again.started = "day 7".to_owned();
         let mut second = Folder::open(&path, &mut again).expect("the same campaign");
         assert_eq!(again.started, "day 1");
-        second
-            .append(&crate::batch::earlier::read_run(&run(2)))
-            .expect("writes");
+        second.append(&stored::read_run(&run(2))).expect("writes");
         drop(second);
         assert_eq!(seeds(&path, &plan(1)), (vec![1, 2], Vec::new()));
     }

@@ -7,7 +7,7 @@ use std::path::{Component, Path};
 
 use tribunal_history::campaign::{Accepted, CampaignPlan, CampaignSummary, CaseSummary, SeenFailure};
 
-use super::earlier::{FormerIds, starts_with_fault};
+use super::stored::{FormerIds, starts_with_fault};
 use super::summary::system_of;
 use tribunal_harness::verdict::{BuiltInProperty, FailureId};
 
@@ -17,11 +17,18 @@ fn is_known_lost_write(known: &FailureId, id: &FailureId) -> bool {
     known.is_lost_write() && id.is_lost_write() && id.property() == BuiltInProperty::Durability.id()
 }
 
-/// Returns true if `failure` is a recurrence of the failure `known` of a baseline. `former` are its earlier IDs, if the
-/// baseline has such an ID.
-pub(super) fn is_same_failure(known: &SeenFailure, failure: &SeenFailure, former: Option<&FormerIds>) -> bool {
+/// Returns true if `failure`, which had the `former` IDs, is a recurrence of the failure `known` of a baseline.
+pub(super) fn is_same_failure(
+    known: &SeenFailure,
+    has_exact_id: bool,
+    failure: &SeenFailure,
+    former: &FormerIds,
+) -> bool {
     let [(known_id, _), (id, _)] = [known, failure].map(|one| FailureId::with_faults(&one.id));
-    known_id == id || is_known_lost_write(&known_id, &id) || former.is_some_and(|former| former.include(known, &id))
+    let mut names = [&id].into_iter().chain(former.synonyms());
+    names.any(|name| *name == known_id)
+        || is_known_lost_write(&known_id, &id)
+        || !has_exact_id && former.include(known, &id)
 }
 
 /// Returns true if an `[[accepted]]` entry matches a failure of a campaign with these cases.
@@ -33,12 +40,13 @@ pub(super) fn matches_accepted_entry(
 ) -> bool {
     let entry = accepted.failure.as_str();
     let (id, faults) = FailureId::with_faults(&failure.id);
-    let rest = failure.id.strip_prefix(entry);
-    let is_prefix = rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-
-    // The entry may be a prefix, whose last part is not a list of faults and must not be ignored.
     let (entry_id, last) = FailureId::with_faults(entry);
-    let has_other_faults = entry_id == id && starts_with_fault(last);
+    let is_named = [&id].into_iter().chain(former.synonyms()).any(|name| {
+        let is_prefix = format!("{name}/{faults}/").starts_with(&format!("{entry}/"));
+
+        // The entry may be a prefix, whose last part is not a list of faults and must not be ignored.
+        is_prefix || entry_id == *name && starts_with_fault(last)
+    });
 
     let is_its_system = |wanted: &String| {
         is_same_path(wanted, &failure.system)
@@ -47,8 +55,7 @@ pub(super) fn matches_accepted_entry(
                 .is_some_and(|version| version.is_empty() || version.starts_with([' ', ',']))
     };
     let is_loss = is_known_lost_write(&FailureId::from(entry.to_owned()), &id);
-    (is_prefix || has_other_faults || is_loss || former.are_named_by(entry, faults))
-        && accepted.system.as_ref().is_none_or(is_its_system)
+    (is_named || is_loss || former.are_named_by(entry, faults)) && accepted.system.as_ref().is_none_or(is_its_system)
 }
 
 /// Returns the `--system` of `cases` that corresponds to `system` in the baseline: the same path, or else a system
@@ -73,7 +80,7 @@ pub(super) fn unused_acceptances(plan: &CampaignPlan, summary: &CampaignSummary)
         let mut seen = summary.failures.iter().filter(|failure| failure.runs > 0);
         !seen.any(|failure| {
             let mut former = FormerIds::default();
-            former.add(&FailureId::with_faults(&failure.id).0, None);
+            former.add(&FailureId::with_faults(&failure.id).0, &failure.property, None);
             failure.accepted.as_ref() == Some(accepted)
                 || matches_accepted_entry(accepted, failure, &former, &summary.cases)
         })

@@ -3,7 +3,6 @@
 //! A command supplies a `TestSource`, and `Batch` runs its tests. Campaigns and searches also keep their results
 //! in a directory, from which they can be resumed, merged, and compared with known failures.
 
-pub(crate) mod earlier;
 mod exceptions;
 mod executor;
 pub mod folder;
@@ -11,8 +10,10 @@ pub(crate) mod matching;
 pub(crate) mod plan;
 mod rate;
 pub(crate) mod record;
+pub mod recurrence;
 pub(crate) mod results;
 pub(crate) mod resume;
+pub(crate) mod stored;
 pub mod summary;
 mod totals;
 

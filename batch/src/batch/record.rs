@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tribunal_history::campaign::{CampaignPlan, CampaignRun, Failure};
 use tribunal_history::crash::CrashCause;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{PropertyClass, Record as _};
 
-use super::earlier;
 use super::plan::sanitize_name;
+use super::stored;
 use tribunal_harness::backend::Test;
 use tribunal_harness::output::{self, Course, RenderedTest};
 use tribunal_harness::verdict::{Assessed, FailureId, StoredAssessment, TestFailure};
@@ -48,28 +49,58 @@ struct LineResults {
 }
 
 impl RunRecord {
-    /// Returns the record of a test that was run with these faults.
-    pub(crate) fn new(test: RenderedTest, faults: &str, command: String) -> Self {
-        let mut record = Self {
-            system: test.report.run.system.clone(),
-            outcome: test.report.verdict.outcome,
-            ok: test.report.operations.iter().map(|count| count.ok).sum(),
-            failures: Vec::new(),
-            command,
-            ..Self::of_harness_error(&test.report.verdict.headline)
+    /// Returns the record of a test. `faults` gives the last part of each failure's ID.
+    pub(crate) fn new(test: RenderedTest, command: String, faults: impl Fn(&TestFailure) -> String) -> Self {
+        let full_id = |failure: &TestFailure| format!("{}/{}", failure.id, faults(failure));
+        let listed = |failure: &TestFailure| {
+            let finding = failure.finding.and_then(|index| test.report.findings.get(index));
+            let property = finding.map_or(failure.id.property(), |finding| &finding.property);
+            let sentence = finding.map(|finding| finding.sentence.clone()).or_else(|| {
+                let violated = test
+                    .properties
+                    .iter()
+                    .find(|one| one.id() == property && one.is_failure());
+                violated.map(|one| tribunal_reports::failure(&output::property(one)))
+            });
+            let clearer = test
+                .failures
+                .iter()
+                .find(|other| Some(&other.id) == failure.after.as_ref());
+            Failure {
+                id: full_id(failure),
+                property: property.to_owned(),
+                class: failure.class,
+                sentence: sentence.unwrap_or_default(),
+                after: clearer.map(full_id),
+            }
         };
-        for failure in &test.failures {
-            record.add_failure(failure, &test, &sanitize_name(faults));
-        }
+        let failures = test.failures.iter().map(listed).collect();
+        let outputs = test.failures.into_iter().filter_map(|one| Some((one.id, one.output?)));
+
         Self {
+            case: 0,
+            seed: test.report.run.seed.unwrap_or_default(),
+            system: test.report.run.system,
+            outcome: test.report.verdict.outcome,
+            headline: test.report.verdict.headline,
             properties: test.properties,
+            failures,
+            ok: test.report.operations.iter().map(|count| count.ok).sum(),
+            took_ms: 0,
+            command,
+            dir: None,
             course: test.course,
-            ..record
+            outputs: Some(outputs.collect()),
         }
     }
 
+    /// Returns the record of a test, whose IDs end with the faults that were requested.
     pub(crate) fn of_test(test: &Test, rendered: RenderedTest) -> Self {
-        let mut run = Self::new(rendered, &test.spec.record.fault_list, test.command());
+        Self::with_faults(test, rendered, |_| sanitize_name(&test.spec.record.fault_list))
+    }
+
+    pub(crate) fn with_faults(test: &Test, rendered: RenderedTest, faults: impl Fn(&TestFailure) -> String) -> Self {
+        let mut run = Self::new(rendered, test.command(), faults);
         // Baselines and `[[accepted]]` know a file without a `name` by its directory.
         if let Some(file) = test.backend.system_file().filter(|file| file.name != run.system) {
             run.system = format!("{}/{}", file.name, run.system);
@@ -102,33 +133,6 @@ impl RunRecord {
         }
     }
 
-    /// Adds a failure of `test`, with an ID that ends with `faults`.
-    pub(crate) fn add_failure(&mut self, failure: &TestFailure, test: &RenderedTest, faults: &str) {
-        let finding = failure.finding.and_then(|index| test.report.findings.get(index));
-        let property = finding.map_or(failure.id.property(), |finding| &finding.property);
-        let sentence = finding.map(|finding| finding.sentence.clone()).or_else(|| {
-            let mut violated = test
-                .properties
-                .iter()
-                .filter(|one| one.id() == property && one.is_failure());
-            violated
-                .next()
-                .map(|one| tribunal_reports::failure(&output::property(one)))
-        });
-
-        let full_id = |id: &FailureId| format!("{id}/{faults}").trim_end_matches('/').to_owned();
-        self.failures.push(Failure {
-            id: full_id(&failure.id),
-            property: property.to_owned(),
-            class: failure.class,
-            sentence: sentence.unwrap_or_default(),
-            after: failure.after.as_ref().map(full_id),
-        });
-        if let Some((outputs, output)) = self.outputs.as_mut().zip(failure.output.clone()) {
-            outputs.insert(failure.id.clone(), output);
-        }
-    }
-
     /// Returns true if the test has said whether the system is correct, as far as it got.
     pub(crate) fn has_verdict(&self) -> bool {
         matches!(
@@ -153,7 +157,7 @@ impl RunRecord {
         }
     }
 
-    pub(super) fn to_line(&self) -> String {
+    pub(super) fn to_line(&self) -> serde_json::Value {
         let mut line = self.to_campaign_run().to_value();
         if let Some(outputs) = &self.outputs {
             let results = LineResults {
@@ -163,13 +167,13 @@ impl RunRecord {
             };
             line["results"] = serde_json::to_value(results).expect("it has only string keys");
         }
-        line.to_string()
+        line
     }
 
     /// Combines a run with the rest of its line. Returns `None` if that is damaged.
     pub(super) fn from_line(run: CampaignRun, line: &str) -> Option<Self> {
         let Some(results) = serde_json::from_str::<Line>(line).ok()?.results else {
-            return Some(earlier::read_run(&run));
+            return Some(stored::read_run(&run));
         };
         let properties = Assessed::restore(&run.properties, results.properties)?;
         Some(Self {
@@ -194,6 +198,20 @@ impl RunRecord {
             course,
             outputs: None,
         }
+    }
+}
+
+impl Serialize for RunRecord {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.to_line().serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for RunRecord {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let line = serde_json::Value::deserialize(deserializer)?.to_string();
+        let run = CampaignRun::from_json(&line).map_err(D::Error::custom)?;
+        Self::from_line(run, &line).ok_or_else(|| D::Error::custom("its `results` do not match its properties"))
     }
 }
 

@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
-use tribunal_history::campaign::{CampaignPlan, CampaignSummary};
-use tribunal_history::report::RunOutcome;
+use tribunal_history::campaign::CampaignPlan;
 use tribunal_history::{Record, file};
 use tribunal_reports::campaign::SUMMARY_FILE;
 
 use super::folder::{FolderError, LOG_FILE, PLAN_FILE, RUNS_DIR, io_error, load_plan, symlink_error};
 use super::results::Results;
+use super::stored;
 
 const STATE_FILE: &str = "batch.json";
 
@@ -87,12 +87,9 @@ impl BatchState {
             });
         }
 
-        // Earlier releases wrote no state. Their summary is missing after a kill.
-        let summary = CampaignSummary::load_within(dir, SUMMARY_FILE);
-        let is_finished = summary.is_ok_and(|summary| summary.outcome != RunOutcome::Interrupted);
         Ok(Self {
             system: None,
-            finished_with: is_finished.then_some(results),
+            finished_with: stored::has_finished(dir).then_some(results),
         })
     }
 
@@ -204,6 +201,9 @@ impl Results {
 mod tests {
     use std::assert_matches;
 
+    use tribunal_history::campaign::CampaignSummary;
+    use tribunal_history::report::RunOutcome;
+
     use super::*;
     use crate::batch::summary::tests::{plan, run, summary};
 
@@ -214,11 +214,7 @@ mod tests {
     fn with_one_result(dir: &Path) -> Results {
         let (mut results, _) = start(dir, "old", Reuse::Unfinished);
         results
-            .append(&crate::batch::earlier::read_run(&run(
-                1,
-                &[],
-                tribunal_history::Outcome::Pass,
-            )))
+            .append(&stored::read_run(&run(1, &[], tribunal_history::Outcome::Pass)))
             .expect("written");
         results
     }

@@ -30,7 +30,8 @@ impl Totals {
         self.tests
     }
 
-    pub(crate) fn count(&self, outcome: RunOutcome) -> u64 {
+    /// Returns the number of tests with this outcome.
+    pub fn count(&self, outcome: RunOutcome) -> u64 {
         self.counts.get(outcome_label(outcome)).map_or(0, |(_, count)| *count)
     }
 

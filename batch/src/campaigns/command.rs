@@ -104,7 +104,7 @@ impl OtherCommand {
         let command = redact_error(report.commands.first().map_or("", String::as_str), &arguments);
         let dir = dir.join(&self.0[0]).join(&report.run.name);
         Ok((
-            RunRecord::new(RenderedTest::load(report, &dir)?, "none", command),
+            RunRecord::new(RenderedTest::load(report, &dir)?, command, |_| "none".to_owned()),
             Some(dir),
         ))
     }

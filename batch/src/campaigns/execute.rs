@@ -292,17 +292,16 @@ fn simulate(
     dirs: &AtomicUsize,
     interrupted: &AtomicBool,
 ) -> anyhow::Result<(RenderedTest, Option<PathBuf>)> {
-    let (first, .., first_end) =
-        simulated::render_in_memory(test, &ExitPolicy::default(), simulated::RunOptions::new(interrupted));
+    let first = simulated::run_in_memory(test, &ExitPolicy::default(), simulated::RunOptions::new(interrupted));
     let is_fine = matches!(
-        first.report.verdict.outcome,
+        first.test.report.verdict.outcome,
         RunOutcome::Pass | RunOutcome::InsufficientCoverage | RunOutcome::Interrupted
     );
     if is_fine || dirs.fetch_add(1, Ordering::SeqCst) >= SIMULATED_DIRS_MAX {
-        return Ok((first, None));
+        return Ok((first.test, None));
     }
     let (report, dir, ended) = simulated::run_test(test, &ExitPolicy::default(), &Quiet, interrupted, false)?;
-    if ended.summary.hash != first_end.summary.hash && !interrupted.load(Ordering::SeqCst) {
+    if ended.summary.hash != first.ended.summary.hash && !interrupted.load(Ordering::SeqCst) {
         anyhow::bail!(
             "the simulation is not deterministic: the same seed gave a different result: {}",
             dir.display()

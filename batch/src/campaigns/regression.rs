@@ -7,18 +7,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Manifest, Outcome, PropertyClass, Record as _, RecordError, Report, output};
-use tribunal_reports::outage::is_outage;
+use tribunal_history::{Manifest, Outcome, Record as _, RecordError, Report, output};
 use tribunal_reports::{plural, visible};
 
 use super::file::{CampaignFile, FileError};
 use crate::batch::plan::sanitize_name;
+use crate::batch::recurrence::{has_recurred, load_main_failure};
 use crate::shrink::sequence;
 use tribunal_harness::config::quorum::QuorumPromise;
 use tribunal_harness::config::resolve::crash_test::{CLUSTER_TIME_LIMIT, chosen_flags};
 use tribunal_harness::config::settings::is_switch;
 use tribunal_harness::config::{Registry, RunConfig};
-use tribunal_harness::verdict::{BuiltInProperty, equivalent_properties};
+use tribunal_harness::output::RenderedTest;
+use tribunal_harness::verdict::{BuiltInProperty, FailureId};
 use tribunal_runner::run::TestRunner;
 
 /// The accepted probability that all repetitions miss the failure.
@@ -55,7 +56,7 @@ pub enum RegressionError {
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct FailureRate {
-    /// Number of runs that violated the same property.
+    /// Number of runs with the same failure.
     pub failed: u32,
     /// Number of all runs.
     pub runs: u32,
@@ -80,8 +81,8 @@ pub struct Regression {
     campaign: PathBuf,
     name: String,
     headline: String,
-    /// The property whose violation counts as the same failure.
-    property: String,
+    failure: FailureId,
+    is_crash_test: bool,
     has_status: bool,
     flags: BTreeMap<String, String>,
     /// The system with its secrets, which `flags` lack.
@@ -93,12 +94,7 @@ impl Regression {
     /// Describes the failure of the run in `dir`, which `settings` repeat.
     pub fn new(dir: &Path, settings: &RunConfig, campaign: &Path) -> Result<Self, RegressionError> {
         let report = Report::load_within(dir, "report.json")?;
-        let finding = report.findings.first();
-        let violated = report.properties.iter().find(|property| {
-            property.verdict == Outcome::Fail
-                && matches!(property.class, PropertyClass::Safety | PropertyClass::Liveness)
-        });
-        let Some(violated) = violated else {
+        let Some(failure) = load_main_failure(&report, dir) else {
             return Err(RegressionError::NoViolation(report.verdict.headline));
         };
         if !settings.url.is_empty() {
@@ -128,8 +124,6 @@ impl Regression {
                 .map(|names| ("limits".to_owned(), names.clone())),
         );
 
-        let property = finding.map_or(&violated.id, |finding| &finding.property).clone();
-
         // A default run holds syncs only if its machine can, and no other violation needs that.
         let is_requested = Manifest::load_within(dir, "run.json")?
             .argv
@@ -137,22 +131,22 @@ impl Regression {
             .any(|word| word.starts_with("--quorum"));
         if let Some(promise) = flags
             .get_mut("quorum")
-            .filter(|_| !is_requested && property != BuiltInProperty::Quorum.id())
+            .filter(|_| !is_requested && failure.property() != BuiltInProperty::Quorum.id())
         {
             QuorumPromise::Replicated.name().clone_into(promise);
         }
 
-        let anomaly = finding
-            .filter(|finding| !is_outage(finding))
-            .map_or(&*property, |finding| finding.class.name());
+        let anomaly = failure.anomaly().map_or(failure.property(), |class| class.name());
+        let name = sanitize_name(&format!("{anomaly}-{}", test.seed()));
         Ok(Self {
             campaign: campaign.to_owned(),
-            name: sanitize_name(&format!("{anomaly}-{}", test.seed())),
+            name,
             headline: visible(&report.verdict.headline)
                 .chars()
                 .take(HEADLINE_CHARS_MAX)
                 .collect(),
-            property,
+            failure,
+            is_crash_test: settings.crash_test,
             has_status: test.spec.system.has_status,
             flags,
             system: settings.system,
@@ -189,7 +183,6 @@ impl Regression {
             ..saved.with_limits(limits)
         };
 
-        let symptoms = equivalent_properties(&self.property, self.has_status);
         let mut rate = FailureRate::default();
         for _ in 0..runs.saturating_mul(2) {
             if rate.runs >= runs || rate.is_deterministic {
@@ -197,7 +190,7 @@ impl Regression {
             }
             let test = config.test(&Registry::default())?;
             rate.is_deterministic = test.has_virtual_time();
-            let (report, _) = runner.run(test)?;
+            let (report, dir) = runner.run(test)?;
             match report.verdict.outcome {
                 _ if runner.is_interrupted() => return Ok(None),
                 RunOutcome::Interrupted => return Ok(None),
@@ -205,16 +198,22 @@ impl Regression {
                 _ => {}
             }
 
-            // A run that could not check the property says nothing about the rate.
-            let has = |verdict| {
-                report
-                    .properties
-                    .iter()
-                    .any(|one| one.id == self.property && one.verdict == verdict)
+            // A crash test ends at its first failure, whichever that is.
+            let tried = RenderedTest::load(report, &dir)?;
+            let (property, is_violated) = match self.is_crash_test {
+                true => (
+                    BuiltInProperty::CrashRecovery.id(),
+                    tried.report.verdict.outcome == RunOutcome::Violation,
+                ),
+                false => (
+                    self.failure.property(),
+                    has_recurred(&self.failure, &tried, self.has_status),
+                ),
             };
-            let mut failed = report.properties.iter().filter(|one| one.verdict == Outcome::Fail);
-            let is_violated = failed.any(|one| symptoms.contains(&one.id.as_str()));
-            if !is_violated && (has(Outcome::Unknown) || has(Outcome::Vacuous)) {
+
+            // A run that could not check the property says nothing about the rate.
+            let mut rows = tried.properties.iter().filter(|one| one.id() == property);
+            if !is_violated && rows.any(|one| matches!(one.verdict(), Outcome::Unknown | Outcome::Vacuous)) {
                 continue;
             }
             rate.runs += 1;
@@ -231,8 +230,7 @@ impl Regression {
 
     /// A run that ends at its first anomaly has no final phases, in which other kinds of failure show.
     fn fails_fast(&self) -> bool {
-        self.property == "crash-recovery"
-            || equivalent_properties(&self.property, self.has_status).contains(&"linearizable")
+        self.is_crash_test || FailureId::of_property("linearizable").may_recur_as(&self.failure, self.has_status)
     }
 
     /// Appends the table to the campaign file.
@@ -326,7 +324,8 @@ mod tests {
             campaign: directory.path().join("c.toml"),
             name: "stale-read-7".to_owned(),
             headline: "stale read".to_owned(),
-            property: "linearizable".to_owned(),
+            failure: FailureId::of_property("linearizable"),
+            is_crash_test: false,
             flags: flags.map(|(flag, value)| (flag.to_owned(), value.to_owned())).into(),
             system: None,
             runs_dir: PathBuf::new(),

@@ -12,16 +12,19 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{AnomalyClass, Report};
-use tribunal_reports::outage::is_outage;
+use tribunal_history::{AnomalyClass, CampaignSummary};
 
 pub use self::file::Case;
+use crate::batch::record::RunRecord;
+use crate::batch::summary::Tally;
 use crate::batch::{StopRule, in_turn};
 use tribunal_harness::backend::Test;
 use tribunal_harness::config::resolve::CallerOptions;
 use tribunal_harness::config::settings::CoverageFlags;
 use tribunal_harness::config::{Registry, RunConfig};
+use tribunal_harness::output::RenderedTest;
 use tribunal_harness::support::program::program;
+use tribunal_harness::verdict::outcome::ExitPolicy;
 use tribunal_runner::run::TestRunner;
 
 /// The distance between the seeds of consecutive runs, so that searches with neighboring seeds share no run.
@@ -80,34 +83,36 @@ impl Search {
     /// Returns an error if a release is not available, or a test cannot be run.
     pub fn check(&self, case: &Case, all: &[Case], runner: &mut dyn TestRunner) -> anyhow::Result<Option<Rediscovery>> {
         let mut found_after = None;
-        let mut later = Ok(BTreeSet::new());
         if let Some(system) = &case.affected {
-            let is_complete =
-                self.test_release_until_decided(case, system, self.budget, true, runner, |report, before| {
-                    found_after = time_to_bug(case, report).map(|time| before + time);
+            let summary =
+                self.test_release_until_decided(case, system, self.budget, true, runner, |test, before| {
+                    found_after = time_to_bug(case, test).map(|time| before + time);
                     found_after.is_some()
                 })?;
-            if !is_complete {
+            if summary.is_none() {
                 return Ok(None);
             }
         }
+
+        let mut later = Ok(BTreeSet::new());
         if let Some(system) = &case.fixed {
             // Without --fail-fast: a later bug must not end the run before this one could show.
-            let is_complete =
-                self.test_release_until_decided(case, system, self.silence, false, runner, |report, _| {
-                    let anomalies = report.findings.iter().filter(|finding| !is_outage(finding));
-                    let classes: Vec<AnomalyClass> = anomalies.map(|finding| finding.class).collect();
-                    match (
-                        bugs_fixed_later(case, all, report.verdict.outcome, &classes),
-                        &mut later,
-                    ) {
-                        (Some(more), Ok(later)) => later.extend(more),
-                        _ => later = Err(report.verdict.headline.clone()),
-                    }
-                    later.is_err()
-                })?;
-            if !is_complete {
-                return Ok(None);
+            let summary = self.test_release_until_decided(case, system, self.silence, false, runner, |test, _| {
+                let verdict = &test.report.verdict;
+                match (
+                    bugs_fixed_later(case, all, verdict.outcome, &anomalies(test)),
+                    &mut later,
+                ) {
+                    // Another run may close the gap.
+                    _ if verdict.outcome == RunOutcome::InsufficientCoverage => {}
+                    (Some(more), Ok(later)) => later.extend(more),
+                    _ => later = Err(verdict.headline.clone()),
+                }
+                later.is_err()
+            })?;
+            let Some(summary) = summary else { return Ok(None) };
+            if later.is_ok() && summary.outcome == RunOutcome::InsufficientCoverage {
+                later = Err(summary.headline);
             }
         }
         Ok(Some(Rediscovery {
@@ -116,8 +121,8 @@ impl Search {
         }))
     }
 
-    /// Tests a release until `budget` is used up or `is_decided` returns true for a report and the time before it: in
-    /// one run, or in several if the case limits their length. Returns false if it was interrupted.
+    /// Tests a release until `budget` is used up or `is_decided` returns true for a run and the time before it: in
+    /// one run, or in several if the case limits their length. Returns their sum, or `None` if it was interrupted.
     fn test_release_until_decided(
         &self,
         case: &Case,
@@ -125,8 +130,8 @@ impl Search {
         budget: Duration,
         fail_fast: bool,
         runner: &mut dyn TestRunner,
-        mut is_decided: impl FnMut(&Report, Duration) -> bool,
-    ) -> anyhow::Result<bool> {
+        mut is_decided: impl FnMut(&RenderedTest, Duration) -> bool,
+    ) -> anyhow::Result<Option<CampaignSummary>> {
         let limit = case.time_limit.map_or(budget, |limit| limit.min(budget));
 
         // A case sets its keys and its rate to provoke the bug, and not as limits.
@@ -148,6 +153,7 @@ impl Search {
             outlasts_crashes: true,
             ..CallerOptions::default()
         };
+        let mut tally = Tally::of_repetitions(&case.name, Vec::new());
         let mut used = Duration::ZERO;
         let is_over = Cell::new(false);
         let seeds = std::iter::successors(Some(self.seed), |seed| Some(seed.wrapping_add(SEED_STEP)));
@@ -167,24 +173,42 @@ impl Search {
                 program(),
                 case.flags()
             ));
-            let (report, dir) = runner.run(test)?;
+            let (report, dir) = runner.run(test.clone())?;
             runner.status(&format!("{}: {}", report.verdict.headline, dir.display()));
-            let is_decided = is_decided(&report, used);
+            let rendered = RenderedTest::load(report, &dir)?;
+            let is_decided = is_decided(&rendered, used);
 
             // A cluster that does not start uses no time.
-            let is_broken = report.verdict.outcome == RunOutcome::HarnessError;
-            used += Duration::from_nanos(report.run.duration_ns).max(limit * u32::from(is_broken));
+            let outcome = rendered.report.verdict.outcome;
+            let is_broken = outcome == RunOutcome::HarnessError;
+            used += Duration::from_nanos(rendered.report.run.duration_ns).max(limit * u32::from(is_broken));
             is_over.set(is_decided || used >= budget || case.time_limit.is_none());
-            anyhow::Ok(report.verdict.outcome)
+            tally.add(&RunRecord::of_test(&test, rendered));
+            anyhow::Ok(outcome)
         })?;
-        Ok(totals.count(RunOutcome::Interrupted) == 0)
+
+        let is_complete = totals.count(RunOutcome::Interrupted) == 0;
+        Ok(is_complete.then(|| tally.summarize(&ExitPolicy::default(), Vec::new(), false)))
     }
 }
 
+fn anomalies(test: &RenderedTest) -> Vec<AnomalyClass> {
+    test.failures
+        .iter()
+        .filter_map(|failure| failure.id.anomaly())
+        .collect()
+}
+
 /// Returns the time at which a run showed the bug, if it did.
-fn time_to_bug(case: &Case, report: &Report) -> Option<Duration> {
-    let findings = report.findings.iter().filter(|finding| !is_outage(finding));
-    let of_bug = findings.filter(|finding| case.shows.is_empty() || case.shows.contains(&finding.class));
+fn time_to_bug(case: &Case, test: &RenderedTest) -> Option<Duration> {
+    let report = &test.report;
+    let mut classes = anomalies(test);
+    classes.retain(|class| case.shows.is_empty() || case.shows.contains(class));
+    let of_bug = report
+        .findings
+        .iter()
+        .filter(|finding| classes.contains(&finding.class));
+
     // A cluster that never recovers is a violation without an anomaly.
     let at_the_end = case.shows.is_empty().then_some(report.run.duration_ns);
     let time_ns = of_bug.map(|finding| finding.time_ns).min().or(at_the_end)?;

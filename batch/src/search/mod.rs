@@ -12,7 +12,7 @@
 //! | `draw`, `load`, `test` | make a test |
 //! | `order`, `coverage`, `known_failures` | choose the next test, and step around known failures |
 //! | `execute`, `perform`, `cutoff`, `observations` | run the tests within the budget |
-//! | `fingerprint`, `causes`, `reduce` | tell failures apart, and make their tests smaller |
+//! | `occurrences`, `causes`, `reduce` | tell failures apart, and make their tests smaller |
 //! | `journal`, `summary`, `grid`, `advice` | what a campaign's files and pages have no field for |
 
 mod advice;
@@ -21,13 +21,13 @@ mod coverage;
 mod cutoff;
 mod draw;
 mod execute;
-mod fingerprint;
 mod grid;
 mod ingredient;
 pub(crate) mod journal;
 mod known_failures;
 mod load;
 mod observations;
+mod occurrences;
 mod order;
 mod perform;
 mod reduce;

@@ -8,9 +8,9 @@ use tribunal_history::{Outcome, PropertyClass};
 use tribunal_runner::run::run_processes;
 
 use super::cutoff::TestWatchdog;
-use super::fingerprint;
 use super::ingredient::Ingredient;
 use super::observations::{SavedFinding, TestObservations};
+use super::occurrences::{crash_test_record, faults_in_crash_test, live_test_record};
 use super::test::DrawnTest;
 use crate::batch::record::RunRecord;
 use tribunal_crash::{self as crash, CrashSeries, FindingSummary};
@@ -50,11 +50,9 @@ pub(super) fn run_live_test(
     ))?;
     let rendered = RenderedTest::load(report, &dir)?;
 
-    let mut run = RunRecord::of_test(&test, rendered.clone());
-    fingerprint::set_live_failures(&mut run, &rendered, &test.spec.checks.extensions.search.maintenance);
     Ok(TestOutput {
         observed: TestObservations::read(drawn, &rendered, &dir),
-        run,
+        run: live_test_record(&test, &rendered),
         dir: Some(dir),
         cut_off: cutoff.interruption_reason(),
     })
@@ -76,12 +74,12 @@ pub(super) fn run_crash_test(
 
     let rendered = RenderedTest::load(report, &dir)?;
     let mut observed = TestObservations::read(drawn, &rendered, &dir);
-    let mut run = RunRecord::of_test(&drawn.test, rendered.clone());
-    let ids = fingerprint::set_crash_test_failures(&mut run, &rendered, &findings);
-    for (number, (id, finding)) in (1..)
-        .zip(ids.into_iter().zip(&findings))
+    let mut run = crash_test_record(&drawn.test, rendered);
+    for (number, finding) in (1..)
+        .zip(&findings)
         .filter(|(number, _)| has_saved_state(&dir, *number))
     {
+        let id = format!("{}/{}", finding.id, faults_in_crash_test(&finding.id, &drawn.test));
         let saved = SavedFinding {
             number,
             assumptions: assumptions_of(finding),

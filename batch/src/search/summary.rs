@@ -488,7 +488,7 @@ mod tests {
             .exercised
             .extend(faults.split(' ').map(|name| (Ingredient::Fault(name.to_owned()), 1)));
         for count in firings {
-            let mut test = crate::batch::earlier::read_run(&run(1, &[], Outcome::Fail));
+            let mut test = crate::batch::stored::read_run(&run(1, &[], Outcome::Fail));
             test.properties.push(
                 BuiltInProperty::Triggers
                     .property(Assessment::from_observation_count(*count, String::new()).fail_if_untested()),

@@ -3,7 +3,7 @@
 //!
 //! Every draw of a run has a labelled stream of its own, so leaving something out
 //! changes little else, and a candidate is one more run of the simulator. A candidate
-//! counts only if it fails in the same way, that is, if it violates the same property.
+//! counts only if it fails in the same way, as `batch::recurrence` decides.
 //!
 //! When a message is left out, the next one on its link gets its delay, so a smaller run may miss the failure by
 //! milliseconds, and most failures take luck. So the search draws small parts of the run at random (`random_subsets.rs`),
@@ -21,12 +21,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_checker::minimise::smallest;
-use tribunal_history::{AnomalyClass, Event, Finding, Outcome, PropertyClass, Report, SimulatedPlan};
+use tribunal_history::{Event, SimulatedPlan};
 use tribunal_world_simulation::swarm::calm;
 
 use self::issued::{IssuedOperation, issued_operations, operation_indexes_by_client};
 use self::random_subsets::{draw_smaller_plan, vary_timing};
+use crate::batch::recurrence::{first_finding, has_recurred};
+use tribunal_harness::output::RenderedTest;
 use tribunal_harness::support::threads::{cores, find_first};
+use tribunal_harness::verdict::FailureId;
 
 mod issued;
 pub mod processes;
@@ -60,21 +63,12 @@ const AFTER_FINDING_MS: u64 = 500;
 /// The result of a run, as far as shrinking needs it.
 #[derive(Clone, Debug)]
 pub struct TrialRun {
-    /// The report.
-    pub report: Report,
+    /// The report and the results.
+    pub test: RenderedTest,
     /// The history.
     pub events: Vec<Event>,
     /// The client of each process, by the process's number.
     pub clients: Vec<u32>,
-}
-
-/// A way in which a run fails.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct FailureMode<'a> {
-    /// The property that is violated.
-    pub property: &'a str,
-    /// The class of the finding; none for a property without findings.
-    pub class: Option<AnomalyClass>,
 }
 
 /// The size of a run.
@@ -93,8 +87,6 @@ pub struct RunSize {
 pub struct ShrinkResult {
     /// The smaller plan.
     pub plan: SimulatedPlan,
-    /// The property that is violated.
-    pub property: String,
     /// The size of the original run.
     pub before: RunSize,
     /// The size of the smaller run.
@@ -103,62 +95,20 @@ pub struct ShrinkResult {
     pub runs: u32,
 }
 
-/// Returns every way in which a run fails, worst first.
-pub fn failure_modes(report: &Report) -> Vec<FailureMode<'_>> {
-    let failed = |class| {
-        let properties = report.properties.iter();
-        properties.filter(move |property| property.verdict == Outcome::Fail && property.class == class)
-    };
-    let mut failure_modes = Vec::new();
-    for property in failed(PropertyClass::Safety).chain(failed(PropertyClass::Liveness)) {
-        let findings = report.findings.iter().filter(|finding| finding.property == property.id);
-        let before = failure_modes.len();
-        failure_modes.extend(findings.map(|finding| FailureMode {
-            property: &property.id,
-            class: Some(finding.class),
-        }));
-        if failure_modes.len() == before {
-            failure_modes.push(FailureMode {
-                property: &property.id,
-                class: None,
-            });
-        }
-    }
-    failure_modes.dedup();
-    failure_modes
-}
-
-/// Returns the failure for which a run is shrunk: the one with the earliest finding, since later ones may follow from
-/// it. A failure without a finding is chosen only if there is no other.
-pub fn chosen(report: &Report) -> Option<FailureMode<'_>> {
-    let found = |mode: &FailureMode<'_>| first_finding(report, mode.property).map(|finding| finding.time_ns);
-    let failure_modes = failure_modes(report);
-    let with_finding = failure_modes
-        .iter()
-        .filter(|mode| found(mode).is_some())
-        .min_by_key(|mode| found(mode));
-    with_finding.or(failure_modes.first()).copied()
-}
-
-/// Returns the earliest finding that violates a property.
-pub fn first_finding<'a>(report: &'a Report, property: &str) -> Option<&'a Finding> {
-    let findings = report.findings.iter().filter(|finding| finding.property == property);
-    findings.min_by_key(|finding| finding.time_ns)
-}
-
-/// Shrinks `plan`, of which `first` is a failing run. `run` runs a plan, and may stop once this property is found
-/// violated; it returns none when the time is over. It is called by several threads at a time, but the result does not
-/// depend on which of them is first. None if `first` does not fail.
+/// Shrinks `plan`, of which `first` is a run with `failure`. `run` runs a plan, and may stop once it shows that failure;
+/// it returns none when the time is over. It is called by several threads at a time, but the result does not depend on
+/// which of them is first.
 pub fn shrink(
     plan: &SimulatedPlan,
     first: &TrialRun,
-    run: impl Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync,
-) -> Option<ShrinkResult> {
+    failure: &FailureId,
+    run: impl Fn(&SimulatedPlan) -> Option<TrialRun> + Sync,
+) -> ShrinkResult {
     let whole = FailingRun::new(plan.clone(), first.clone());
     let before = whole.size();
     let mut shrinker = Shrinker {
         run,
-        property: chosen(&first.report)?.property.to_owned(),
+        failure: failure.clone(),
         rng: ChaCha8Rng::seed_from_u64(plan.seed),
         is_over: false,
         runs: 0,
@@ -182,13 +132,12 @@ pub fn shrink(
     // The kinds of faults that were not tried and the number of operations required concern the whole run.
     plan.schedule.not_tried.clear();
     plan.ok_min = 0;
-    Some(ShrinkResult {
+    ShrinkResult {
         plan,
-        property: shrinker.property,
         before,
         after,
         runs: shrinker.runs,
-    })
+    }
 }
 
 /// A run that fails in the same way as the original one.
@@ -231,7 +180,7 @@ fn size_score(faults: usize, operations: usize) -> usize {
 
 struct Shrinker<R> {
     run: R,
-    property: String,
+    failure: FailureId,
     rng: ChaCha8Rng,
     is_over: bool,
     /// Number of runs so far.
@@ -242,7 +191,7 @@ struct Shrinker<R> {
     now: FailingRun,
 }
 
-impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
+impl<R: Fn(&SimulatedPlan) -> Option<TrialRun> + Sync> Shrinker<R> {
     /// Continues with the first of these plans that fails in the same way, and returns whether there is one. There are
     /// as many runs at a time as cores, and no plan after a failing one is started, so the result does not depend on
     /// which run ends first.
@@ -252,13 +201,9 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
             if is_over.load(Ordering::Relaxed) {
                 return None;
             }
-            let tried = (self.run)(plan, &self.property);
+            let tried = (self.run)(plan);
             is_over.fetch_or(tried.is_none(), Ordering::Relaxed);
-            tried.filter(|tried| {
-                failure_modes(&tried.report)
-                    .iter()
-                    .any(|mode| mode.property == self.property)
-            })
+            tried.filter(|tried| has_recurred(&self.failure, &tried.test, false))
         });
         let runs = found.as_ref().map_or(plans.len(), |(nth, _)| nth + 1);
         self.runs += u32::try_from(runs).unwrap_or(u32::MAX);
@@ -281,7 +226,7 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
     fn trim_after_failure(&mut self) {
         let FailingRun { plan, issued, tried } = &self.now;
         let issued_ms = |operation: &IssuedOperation| self.now.ms_since_fault_phase_start(operation.time_ns);
-        let found = first_finding(&tried.report, &self.property);
+        let found = first_finding(&tried.test.report, &self.failure);
         let end_ms = found.map_or_else(
             || {
                 let steps = plan.schedule.steps.iter().map(|step| step.at_ms + step.duration_ms);
@@ -313,7 +258,7 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
                 return;
             }
             let from = if misses % 2 == 0 { &self.now } else { &self.whole };
-            let finding = first_finding(&from.tried.report, &self.property);
+            let finding = first_finding(&from.tried.test.report, &self.failure);
             let cost_of = |plan: &SimulatedPlan| {
                 let operations = plan.kept.iter().flat_map(BTreeMap::values).map(Vec::len).sum();
                 size_score(plan.schedule.steps.len(), operations)

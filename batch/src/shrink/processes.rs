@@ -21,6 +21,7 @@ use tribunal_nemesis::walk::is_walk;
 use super::tries::{AFTERMATH, FaultSource, Reproduction, Tries, failure_time, split_steps_and_triggers};
 use super::walk::FailedWalk;
 pub(crate) use super::walk::WalkSummary;
+use crate::batch::recurrence::load_main_failure;
 use tribunal_harness::backend::Test;
 use tribunal_harness::backend::simulation::record;
 use tribunal_harness::config::nemesis::trigger::Trigger;
@@ -94,7 +95,7 @@ pub fn shrink(
 ) -> anyhow::Result<(ShrinkResult, bool)> {
     let report = Report::load_within(dir, "report.json")?;
     let steps = Schedule::load_within(dir, "schedule.json")?.steps;
-    let Some(property) = report.findings.first().map(|finding| finding.property.clone()) else {
+    let Some(failure) = load_main_failure(&report, dir) else {
         bail!(
             "the run does not fail, so there is nothing to shrink: {}",
             report.verdict.headline
@@ -113,7 +114,7 @@ pub fn shrink(
 
     let began = Instant::now();
     let nemesis = test.spec.nemesis.clone();
-    let mut tries = Tries::new(test, runner, &property, budget);
+    let mut tries = Tries::new(test, runner, failure, budget);
     tries.length_max = tries
         .length_max
         .min(failure_time(&report, &steps) * 3 / 2 + AFTERMATH * 2);

@@ -9,9 +9,11 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{Report, Schedule, Step};
 use tribunal_nemesis::walk::plan::Move;
 
+use crate::batch::recurrence::has_recurred;
 use tribunal_harness::backend::Test;
 use tribunal_harness::config::nemesis::trigger::Trigger;
-use tribunal_harness::verdict::equivalent_properties;
+use tribunal_harness::output::RenderedTest;
+use tribunal_harness::verdict::FailureId;
 use tribunal_runner::run::TestRunner;
 
 /// Time between the last fault and the end of a run, in which its effects show.
@@ -44,9 +46,7 @@ pub(super) struct Reproduction {
 pub(super) struct Tries<'a> {
     pub test: Test,
     pub runner: &'a mut dyn TestRunner,
-    /// A violation of any of these counts as the same failure. One bug shows as a lost write in one run, as a stale read
-    /// in the next, and as a divergence in a third.
-    properties: Vec<String>,
+    failure: FailureId,
     /// The longest that the faults of a try last.
     pub length_max: Duration,
     /// The end of the current stage, and of the budget.
@@ -60,11 +60,10 @@ pub(super) struct Tries<'a> {
 }
 
 impl<'a> Tries<'a> {
-    pub(crate) fn new(test: Test, runner: &'a mut dyn TestRunner, property: &str, budget: Duration) -> Self {
+    pub(crate) fn new(test: Test, runner: &'a mut dyn TestRunner, failure: FailureId, budget: Duration) -> Self {
         let end = Instant::now() + budget;
-        let properties = equivalent_properties(property, test.spec.system.has_status);
         Self {
-            properties: properties.into_iter().map(str::to_owned).collect(),
+            failure,
             length_max: test.time_limit(),
             stage_end: end,
             overhead: OVERHEAD_ASSUMED,
@@ -122,14 +121,15 @@ impl<'a> Tries<'a> {
             .run(self.test.with_spec(spec.with_schedule(schedule, time_limit)))?;
         self.is_interrupted = report.verdict.outcome == RunOutcome::Interrupted || self.runner.is_interrupted();
 
-        let same = report
-            .findings
-            .iter()
-            .find(|finding| self.properties.contains(&finding.property));
-        if same.is_none() {
+        let tried = RenderedTest::load(report, &dir)?;
+        if !has_recurred(&self.failure, &tried, self.test.spec.system.has_status) {
             self.overhead = began.elapsed().saturating_sub(time_limit).max(self.overhead / 2);
+            return Ok(None);
         }
-        Ok(same.is_some().then_some(Reproduction { report, dir }))
+        Ok(Some(Reproduction {
+            report: tried.report,
+            dir,
+        }))
     }
 }
 

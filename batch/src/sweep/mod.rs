@@ -6,15 +6,15 @@
 #![expect(clippy::disallowed_methods, reason = "an interruption comes in real time")]
 
 mod process;
-mod report;
 mod restored;
 mod scenario;
+mod seed;
 mod slow_links;
 mod totals;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -22,20 +22,20 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{FailingSeed, FaultKind, SeedOutcome, SweepSummary};
+use tribunal_history::{CampaignSummary, FailingSeed, SweepSummary};
+use tribunal_reports::campaign::Notes;
 
-#[doc(hidden)]
-pub use self::process::SeedResult;
 use self::process::Worker;
 #[doc(hidden)]
 pub use self::scenario::Scenario;
+#[doc(hidden)]
+pub use self::seed::{SeedResult, run_seed};
 use self::totals::SweepTotals;
-pub use self::totals::ineffective_faults;
+use crate::batch::record::RunRecord;
 use crate::batch::{Batch, FinishedTest, StopRule, TestSource};
-use tribunal_harness::backend::simulation::run as simulated;
 use tribunal_harness::config::settings::CoverageFlags;
-use tribunal_harness::config::{Registry, RunConfig};
-use tribunal_harness::execution::Quiet;
+use tribunal_harness::output::RunError;
+use tribunal_harness::output::run_dir::RunDir;
 use tribunal_harness::support::threads::{cores, lock};
 use tribunal_harness::verdict::outcome::ExitPolicy;
 use tribunal_harness::verdict::untested::CoverageGap;
@@ -95,9 +95,9 @@ impl Sweep {
             .extend(self.allowed.iter().map(|gap| format!("--allow-untested={}", gap.id())));
     }
 
-    /// Runs the seeds until there are none left, the budget is used up, or `interrupted` is set. Also describes the gap that
-    /// no seed has closed, if there is one.
-    pub fn run(&self, interrupted: &AtomicBool, on_progress: OnProgress<'_>) -> (SweepSummary, Option<String>) {
+    /// Runs the seeds until there are none left, the budget is used up, or `interrupted` is set. Returns its statistics, and
+    /// the summary that every batch has.
+    pub fn run(&self, interrupted: &AtomicBool, on_progress: OnProgress<'_>) -> (SweepSummary, CampaignSummary) {
         let workers = Workers {
             settings: self,
             interrupted,
@@ -107,7 +107,7 @@ impl Sweep {
         let mut source = SeedSource {
             workers: &workers,
             seeds: self.seeds.clone(),
-            sums: SweepTotals::new(),
+            totals: SweepTotals::new(self),
             on_progress,
         };
         let failures_max = if self.fail_fast { Some(1) } else { self.stop_after };
@@ -125,68 +125,36 @@ impl Sweep {
             let mut worker = reused.map_or_else(|| Worker::start(&workers, None), Ok)?;
             let result = worker.run(*seed)?;
             lock(&idle).push(worker);
-            let failing = workers.rerun_failing_seed(&result.summary);
+            let failing = workers.rerun_failing_seed(&result);
             Ok((result, failing))
         });
         let is_interrupted = workers.is_interrupted() || totals.count(RunOutcome::Interrupted) > 0;
-        let gap = source.sums.describe_gap();
-        (source.sums.into_summary(is_interrupted, self), gap)
+        source.totals.finish(is_interrupted)
     }
-}
 
-/// Runs one seed of a simulation in this process. With `runs_dir`, it writes a run directory.
-///
-/// # Errors
-/// Returns an error if the settings are invalid or the directory cannot be written.
-///
-/// # Panics
-/// If the settings are not those of a simulation.
-pub fn run_seed(
-    settings: &RunConfig,
-    seed: u64,
-    runs_dir: Option<&Path>,
-    interrupted: &AtomicBool,
-) -> anyhow::Result<SeedResult> {
-    let config = RunConfig {
-        runs_dir: runs_dir.unwrap_or(&settings.runs_dir).to_owned(),
-        ..settings.with_seed(seed)
-    };
-    let test = config.test(&Registry::default())?;
-    let (report, dir, ended) = if runs_dir.is_some() {
-        let (report, dir, ended) = simulated::run_test(&test, &ExitPolicy::default(), &Quiet, interrupted, false)?;
-        (report, Some(dir.display().to_string()), ended)
-    } else {
-        let run = simulated::run_in_memory(&test, &ExitPolicy::default(), simulated::RunOptions::new(interrupted));
-        (run.report, None, run.ended)
-    };
-    let mut faults: BTreeMap<FaultKind, [u64; 2]> = BTreeMap::new();
-    for fault in &report.faults {
-        let [tried, effective] = faults.entry(fault.kind).or_default();
-        *tried += 1;
-        *effective += u64::from(fault.effective);
+    /// Writes the reports of a sweep into a new directory, and returns it.
+    ///
+    /// # Errors
+    /// Returns an error if they cannot be written.
+    pub fn write_reports(&self, statistics: &SweepSummary, summary: &CampaignSummary) -> Result<PathBuf, RunError> {
+        let dir = RunDir::create(&self.runs_dir, &summary.name, &summary.started, *self.seeds.start())?;
+
+        let undecided = statistics.undecided.iter().take(DIRS_MAX);
+        let mut notes = Notes::default();
+        notes.add_section(
+            "Seeds without a verdict",
+            undecided.map(|one| format!("{}: {}", one.seed, one.headline)).collect(),
+        );
+        tribunal_reports::campaign::write(dir.path(), summary, &notes).map_err(RunError::write(dir.path()))?;
+        Ok(dir.path().to_owned())
     }
-    let summary = SeedOutcome {
-        seed,
-        outcome: report.verdict.outcome,
-        headline: report.verdict.headline,
-        hash: ended.summary.hash,
-        ok: report.operations.iter().map(|count| count.ok).sum(),
-        lasted_ns: ended.summary.lasted_ns,
-        faults,
-        counters: ended.summary.counters,
-        dir,
-    };
-    Ok(SeedResult {
-        summary,
-        properties: report.properties,
-    })
 }
 
 /// The seeds of a sweep, and the sums of their results.
 struct SeedSource<'a> {
     workers: &'a Workers<'a>,
     seeds: RangeInclusive<u64>,
-    sums: SweepTotals,
+    totals: SweepTotals<'a>,
     on_progress: OnProgress<'a>,
 }
 
@@ -200,23 +168,32 @@ impl TestSource for SeedSource<'_> {
     }
 
     fn finish(&mut self, ended: FinishedTest<u64, Self::Output>) -> Result<Option<RunOutcome>, !> {
-        let (result, failing) = match ended.output {
+        let (mut run, failing) = match ended.output {
             // A seed that was cut short proves nothing.
-            Ok((result, _)) if result.summary.outcome == RunOutcome::Interrupted => {
-                return Ok(Some(RunOutcome::Interrupted));
-            }
+            Ok((result, _)) if result.outcome() == RunOutcome::Interrupted => return Ok(Some(RunOutcome::Interrupted)),
             Err(_) if self.workers.is_interrupted_after_grace() => return Ok(Some(RunOutcome::Interrupted)),
-            Ok((result, failing)) => (Some(result), failing),
-            Err(error) => (None, Some(new_failing_seed(ended.test, error.to_string()))),
+            Ok((result, failing)) => {
+                self.totals.count(&result);
+                (result.run, failing)
+            }
+            Err(error) => (
+                RunRecord::of_harness_error(&error.to_string()),
+                Some(new_failing_seed(ended.test, error.to_string())),
+            ),
         };
+        run.seed = ended.test;
+        run.took_ms = ended.took.as_millis() as u64;
+
         if failing.is_some() {
-            (self.on_progress)(&self.sums.sums, failing.as_ref());
+            (self.on_progress)(&self.totals.statistics, failing.as_ref());
         }
-        Ok(Some(self.sums.add(result, failing)))
+        let outcome = run.outcome;
+        self.totals.add(run, failing);
+        Ok(Some(outcome))
     }
 
     fn jobs(&mut self, _: usize) -> usize {
-        (self.on_progress)(&self.sums.sums, None);
+        (self.on_progress)(&self.totals.statistics, None);
         self.workers.forward_interruption();
         self.workers.settings.jobs
     }
@@ -257,25 +234,25 @@ impl Workers<'_> {
     }
 
     /// Runs a seed that did not pass again, in a process of its own that writes its directory.
-    fn rerun_failing_seed(&self, outcome: &SeedOutcome) -> Option<FailingSeed> {
-        match outcome.outcome {
+    fn rerun_failing_seed(&self, first: &SeedResult) -> Option<FailingSeed> {
+        match first.outcome() {
             // A single seed need not try every kind of fault.
             RunOutcome::Pass | RunOutcome::InsufficientCoverage | RunOutcome::Interrupted => return None,
             RunOutcome::Violation | RunOutcome::HarnessError | RunOutcome::Inconclusive => {}
         }
-        let mut failing = new_failing_seed(outcome.seed, outcome.headline.clone());
+        let mut failing = new_failing_seed(first.run.seed, first.run.headline.clone());
         if self.dirs.fetch_add(1, Ordering::SeqCst) >= DIRS_MAX {
             return Some(failing);
         }
         let again =
-            Worker::start(self, Some(&self.settings.runs_dir)).and_then(|mut process| process.run(outcome.seed));
-        match again.map(|again| again.summary) {
+            Worker::start(self, Some(&self.settings.runs_dir)).and_then(|mut process| process.run(first.run.seed));
+        match again {
             // A second run that was cut short neither confirms nor contradicts the first.
-            Ok(again) if again.hash != outcome.hash && self.is_interrupted_after_grace() => {}
+            Ok(again) if again.hash != first.hash && self.is_interrupted_after_grace() => {}
             Err(_) if self.is_interrupted_after_grace() => {}
             Ok(again) => {
-                failing.confirmed = Some(again.outcome == outcome.outcome && again.hash == outcome.hash);
-                failing.dir = again.dir;
+                failing.confirmed = Some(again.outcome() == first.outcome() && again.hash == first.hash);
+                failing.dir = again.run.dir;
             }
             Err(why) => {
                 failing.confirmed = Some(false);

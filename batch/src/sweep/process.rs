@@ -5,39 +5,16 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
 
-use serde::{Deserialize, Serialize};
-use tribunal_history::{Property, Record, SeedOutcome};
+use tribunal_history::Record as _;
 use tribunal_world_process::helper;
 
 use super::Workers;
+use super::seed::SeedResult;
 use tribunal_harness::support::program;
 use tribunal_harness::support::threads::lock;
 
 /// Variable for the time after which mimalloc returns freed memory, in milliseconds; negative for never.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
-
-/// The response of a job to one seed.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct SeedResult {
-    /// The outcome and the counters.
-    pub summary: SeedOutcome,
-    /// Empty for a test that has no report.
-    pub(super) properties: Vec<Property>,
-}
-
-impl Record for SeedResult {
-    const FORMAT: &'static str = "tribunal-seed-result";
-    const VERSION: u32 = 1;
-}
-
-impl From<SeedOutcome> for SeedResult {
-    fn from(summary: SeedOutcome) -> Self {
-        Self {
-            summary,
-            properties: Vec::new(),
-        }
-    }
-}
 
 /// The reason why a seed has no result.
 #[derive(Debug, thiserror::Error)]

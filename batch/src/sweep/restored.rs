@@ -2,36 +2,28 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Context as _;
-use tribunal_history::report::RunOutcome;
-use tribunal_history::{Event, SeedOutcome};
 use tribunal_store::defect::Defect;
 use tribunal_world_simulation::restored::{self, Outcome};
 
-use tribunal_harness::support::nanos;
-use tribunal_harness::verdict::outcome::of_counts;
+use super::scenario::ScenarioRun;
+use tribunal_harness::verdict::Assessment;
 
 /// Runs a seed in which older copies replace the data directories of nodes, and checks that the nodes that still
 /// respond agree.
-///
-/// # Errors
-/// Returns an error if `defect` is not the name of a planted bug.
-pub(super) fn run_seed(seed: u64, defect: Option<&str>) -> anyhow::Result<(SeedOutcome, Vec<Event>)> {
-    let defect: Option<Defect> = defect.map(str::parse).transpose().context("--defect")?;
-    let (ran, events) = match restored::run(seed, defect.into_iter().collect()) {
-        Ok((ran, events)) => (Ok(ran), events),
-        Err(why) => (Err(why), Vec::new()),
-    };
-    let (outcome, headline, ran) = match ran {
-        Ok(ran) if !ran.findings.is_empty() => (RunOutcome::Violation, ran.findings[0].clone(), ran),
-        Ok(ran) if ran.agrees() => (
-            of_counts(ran.answers.len() as u64, 0, 0),
-            "all responding nodes agree".to_owned(),
-            ran,
+pub(super) fn run_seed(seed: u64, defect: Option<Defect>) -> ScenarioRun {
+    let ended = restored::run(seed, defect.into_iter().collect());
+    let assessment = match &ended {
+        Ok((ran, _)) if let Some(finding) = ran.findings.first() => Assessment::violated(finding.clone()),
+        Ok((ran, _)) if ran.agrees() => Assessment::pass_if_observed(
+            ran.answers.len(),
+            |_| "all responding nodes agree".to_owned(),
+            "no node responded",
         ),
-        Ok(ran) => (RunOutcome::Violation, describe_disagreement(&ran), ran),
-        Err(why) => (RunOutcome::HarnessError, why, Outcome::default()),
+        Ok((ran, _)) => Assessment::violated(describe_disagreement(ran)),
+        Err(why) => Assessment::error(why.clone()),
     };
+
+    let (ran, events) = ended.unwrap_or_else(|_| (Outcome::default(), Vec::new()));
     let counters = [
         ("folders-replaced", ran.restored.len()),
         ("nodes-stopped", ran.stopped.len()),
@@ -39,18 +31,14 @@ pub(super) fn run_seed(seed: u64, defect: Option<&str>) -> anyhow::Result<(SeedO
         ("seeds-without-answers", usize::from(ran.answers.is_empty())),
     ];
     let counters = counters.map(|(name, count)| (name.to_owned(), count as u64));
-    let result = SeedOutcome {
-        seed,
-        outcome,
-        headline,
-        hash: format!("{:032x}", ran.hash),
-        ok: ran.written,
-        lasted_ns: nanos(ran.lasted),
-        faults: BTreeMap::new(),
+    ScenarioRun {
+        assessment,
+        events,
+        hash: ran.hash,
+        written: ran.written,
+        lasted: ran.lasted,
         counters: counters.into(),
-        dir: None,
-    };
-    Ok((result, events))
+    }
 }
 
 /// Describes the responses of the nodes.

@@ -1,18 +1,24 @@
 //! Seeds that follow a scenario of their own, instead of a workload and a schedule.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufWriter};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::time::Duration;
 
+use anyhow::Context as _;
 use itertools::Itertools as _;
 use tribunal_history::report::{RunOutcome, RunSummary};
-use tribunal_history::{AnomalyClass, Event, Finding, SeedOutcome, file, jsonl};
+use tribunal_history::{AnomalyClass, Event, Finding, Outcome, file, jsonl};
+use tribunal_store::defect::Defect;
 
+use super::seed::SeedResult;
 use super::{restored, slow_links};
+use crate::batch::record::RunRecord;
 use tribunal_harness::checks::streamed::HistoryCounts;
 use tribunal_harness::output::run_dir::RunDir;
-use tribunal_harness::output::{RunError, Sources, TestResults};
-use tribunal_harness::support::STAMP;
+use tribunal_harness::output::{RunError, Sources, TestResults, sentence};
 use tribunal_harness::support::program::program;
+use tribunal_harness::support::{STAMP, nanos};
 use tribunal_harness::verdict::outcome::ExitPolicy;
 use tribunal_harness::verdict::{Assessment, BuiltInProperty};
 
@@ -26,85 +32,109 @@ pub enum Scenario {
     OldCopies,
 }
 
+/// What a scenario has shown under one seed.
+pub(super) struct ScenarioRun {
+    pub assessment: Assessment,
+    pub events: Vec<Event>,
+    pub hash: u128,
+    /// The number of acknowledged writes.
+    pub written: u64,
+    pub lasted: Duration,
+    pub counters: BTreeMap<String, u64>,
+}
+
 impl Scenario {
     /// Runs a seed. With `runs_dir`, a violation gets a run directory.
     ///
     /// # Errors
     /// Returns an error if `defect` is not the name of a planted bug, or the directory cannot be written.
-    pub fn run_seed(self, seed: u64, defect: Option<&str>, runs_dir: Option<&Path>) -> anyhow::Result<SeedOutcome> {
-        let (mut result, events) = match self {
-            Self::SlowLinks => slow_links::run_seed(seed, defect)?,
-            Self::OldCopies => restored::run_seed(seed, defect)?,
+    pub fn run_seed(self, seed: u64, defect: Option<&str>, runs_dir: Option<&Path>) -> anyhow::Result<SeedResult> {
+        let planted: Option<Defect> = defect.map(str::parse).transpose().context("--defect")?;
+        let ran = match self {
+            Self::SlowLinks => slow_links::run_seed(seed, planted),
+            Self::OldCopies => restored::run_seed(seed, planted),
         };
-        if let Some(runs_dir) = runs_dir.filter(|_| result.outcome == RunOutcome::Violation) {
-            let dir = self.write_violation(&result, defect, &events, runs_dir)?;
-            result.dir = Some(dir.display().to_string());
+        let mut results = self.results(seed, defect, &ran);
+        let command = results.commands.concat();
+
+        let stamp = jiff::Timestamp::now().strftime(STAMP).to_string();
+        let runs_dir = runs_dir.filter(|_| results.outcome() == RunOutcome::Violation);
+        let dir = runs_dir
+            .map(|runs_dir| RunDir::create(runs_dir, self.name(), &stamp, seed))
+            .transpose()?;
+        results.run.name.extend(dir.as_ref().map(RunDir::name));
+
+        let mut rendered = results.render(&ExitPolicy::default(), Sources::default());
+        if let Some(dir) = &dir {
+            let history = dir.path().join("history.jsonl");
+            write_history(&history, &ran.events).map_err(RunError::write(history))?;
+            rendered.write(dir, &ran.events, &[])?;
         }
-        Ok(result)
+
+        Ok(SeedResult {
+            run: RunRecord {
+                ok: ran.written,
+                dir: dir.map(|dir| dir.path().display().to_string()),
+                ..RunRecord::new(rendered, command, |_| "all".to_owned())
+            },
+            hash: format!("{:032x}", ran.hash),
+            lasted_ns: nanos(ran.lasted),
+            faults: BTreeMap::new(),
+            counters: ran.counters,
+        })
     }
 
-    fn write_violation(
-        self,
-        result: &SeedOutcome,
-        defect: Option<&str>,
-        events: &[Event],
-        runs_dir: &Path,
-    ) -> Result<PathBuf, RunError> {
-        let (name, promise) = match self {
-            Self::SlowLinks => ("slow-links", "Every node serves its clients on slow links"),
-            Self::OldCopies => ("old-copies", "The nodes agree after restarts from older copies"),
-        };
-        let stamp = jiff::Timestamp::now().strftime(STAMP).to_string();
-        let dir = RunDir::create(runs_dir, name, &stamp, result.seed)?;
-        let history = dir.path().join("history.jsonl");
-        write_history(&history, events).map_err(RunError::write(history))?;
+    /// Returns the name of its flag, its property and its directory.
+    fn name(self) -> &'static str {
+        match self {
+            Self::SlowLinks => "slow-links",
+            Self::OldCopies => "old-copies",
+        }
+    }
 
-        let nodes = events.iter().filter_map(|event| match event {
+    fn results(self, seed: u64, defect: Option<&str>, ran: &ScenarioRun) -> TestResults {
+        let name = self.name();
+        let nodes = ran.events.iter().filter_map(|event| match event {
             Event::Node(change) => Some(change.node),
             _ => None,
         });
         let nodes = nodes.unique().count();
         let run = RunSummary {
-            name: dir.name().to_owned(),
-            seed: Some(result.seed),
+            name: String::new(),
+            seed: Some(seed),
             workload: name.to_owned(),
             system: "the bundled store".to_owned(),
             nodes,
             clients: nodes,
             defect: defect.map(str::to_owned),
             started: None,
-            duration_ns: result.lasted_ns,
+            duration_ns: nanos(ran.lasted),
             disk: None,
         };
 
-        let mut draft = TestResults::new(run, events, result.lasted_ns);
-        let violation = &result.headline;
-        draft.operations = HistoryCounts::of(events).functions;
-        draft.properties.push(BuiltInProperty::Consistency.property_with_name(
-            name,
-            promise,
-            Assessment::violated(violation),
-        ));
-        draft.findings.push(Finding {
-            time_ns: result.lasted_ns,
+        let promise = match self {
+            Self::SlowLinks => "Every node serves its clients on slow links",
+            Self::OldCopies => "The nodes agree after restarts from older copies",
+        };
+        let property = BuiltInProperty::Consistency.property_with_name(name, promise, ran.assessment.clone());
+        let headline = sentence(property.note());
+        let finding = (property.verdict() == Outcome::Fail).then(|| Finding {
+            time_ns: nanos(ran.lasted),
             ..Finding::new(
                 name,
                 AnomalyClass::BrokenPromise,
-                format!("{}.", violation.trim_end_matches('.')),
+                format!("{}.", headline.trim_end_matches('.')),
             )
         });
-        let defect = defect.map(|defect| format!(" --defect={defect}")).unwrap_or_default();
-        draft.commands = vec![format!(
-            "{} simulate --seed {} --{name}{defect}",
-            program(),
-            result.seed
-        )];
 
-        draft.headline.clone_from(&result.headline);
-        draft
-            .render(&ExitPolicy::default(), Sources::default())
-            .write(&dir, events, &[])?;
-        Ok(dir.path().to_owned())
+        let defect = defect.map(|defect| format!(" --defect={defect}")).unwrap_or_default();
+        let mut results = TestResults::new(run, &ran.events, nanos(ran.lasted));
+        results.operations = HistoryCounts::of(&ran.events).functions;
+        results.properties.push(property);
+        results.findings.extend(finding);
+        results.commands = vec![format!("{} simulate --seed {seed} --{name}{defect}", program())];
+        results.headline = headline;
+        results
     }
 }
 

@@ -1,44 +1,33 @@
 //! Runs seeds in which the cluster must make progress on slow links.
 
-use std::collections::BTreeMap;
-
-use anyhow::Context as _;
-use tribunal_history::report::RunOutcome;
-use tribunal_history::{Event, SeedOutcome};
 use tribunal_store::defect::Defect;
 use tribunal_world_simulation::slow_links::{self, Outcome};
 
-use tribunal_harness::support::nanos;
-use tribunal_harness::verdict::outcome::of_counts;
-
-/// The beginning of the headline of such a seed.
-pub(crate) const SLOW_LINKS_HEADLINE: &str = "slow links: ";
+use super::scenario::ScenarioRun;
+use tribunal_harness::verdict::Assessment;
 
 /// Runs a seed in which large values cross slow links, and checks that every node keeps serving.
-///
-/// # Errors
-/// Returns an error if `defect` is not the name of a planted bug.
-pub(super) fn run_seed(seed: u64, defect: Option<&str>) -> anyhow::Result<(SeedOutcome, Vec<Event>)> {
-    let defect: Option<Defect> = defect.map(str::parse).transpose().context("--defect")?;
-    let (ran, events) = match slow_links::run(seed, defect.into_iter().collect()) {
-        Ok((ran, events)) => (Ok(ran), events),
-        Err(why) => (Err(why), Vec::new()),
+pub(super) fn run_seed(seed: u64, defect: Option<Defect>) -> ScenarioRun {
+    let ended = slow_links::run(seed, defect.into_iter().collect());
+    let assessment = match &ended {
+        Ok((ran, _)) if let Some(violation) = ran.violations.first() => {
+            Assessment::violated(format!("slow links: {violation}"))
+        }
+        Ok((ran, _)) => Assessment::pass_if_observed(
+            ran.written,
+            |_| "slow links: all nodes made progress".to_owned(),
+            "slow links: no write was acknowledged",
+        ),
+        Err(why) => Assessment::error(format!("slow links: {why}")),
     };
-    let (outcome, headline, ran) = match ran {
-        Ok(ran) if !ran.violations.is_empty() => (RunOutcome::Violation, ran.violations[0].clone(), ran),
-        Ok(ran) => (of_counts(ran.written, 0, 0), "all nodes made progress".to_owned(), ran),
-        Err(why) => (RunOutcome::HarnessError, why, Outcome::default()),
-    };
-    let result = SeedOutcome {
-        seed,
-        outcome,
-        headline: format!("{SLOW_LINKS_HEADLINE}{headline}"),
-        hash: format!("{:032x}", ran.hash),
-        ok: ran.written,
-        lasted_ns: nanos(ran.lasted),
-        faults: BTreeMap::new(),
+
+    let (ran, events) = ended.unwrap_or_else(|_| (Outcome::default(), Vec::new()));
+    ScenarioRun {
+        assessment,
+        events,
+        hash: ran.hash,
+        written: ran.written,
+        lasted: ran.lasted,
         counters: [("slow-link-tests".to_owned(), 1)].into(),
-        dir: None,
-    };
-    Ok((result, events))
+    }
 }

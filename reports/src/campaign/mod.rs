@@ -7,14 +7,13 @@ mod junit;
 mod markdown;
 mod notes;
 mod page;
-pub(crate) mod sweep;
 mod terminal;
 
 use std::io;
 use std::path::Path;
 
 use tribunal_history::Outcome;
-use tribunal_history::campaign::{CampaignSummary, FailureStatus, SeenFailure};
+use tribunal_history::campaign::{CampaignSummary, FailureStatus, NO_BLOCK, SeenFailure};
 use tribunal_history::record::{Record as _, replace};
 
 use crate::text::{printed, visible};
@@ -25,7 +24,7 @@ pub use junit::junit;
 pub use markdown::markdown;
 pub use notes::Notes;
 pub use page::page;
-pub use terminal::last_lines;
+pub use terminal::{failure_counts, last_lines};
 
 /// The summary for scripts, and for comparison with the next campaign.
 pub const SUMMARY_FILE: &str = "summary.json";
@@ -127,6 +126,10 @@ fn describe_occurrences(failure: &SeenFailure, summary: &CampaignSummary) -> Str
 
 /// Returns the block of seeds, and the shard if there are several.
 fn describe_seeds(summary: &CampaignSummary) -> String {
+    if summary.block == NO_BLOCK {
+        return words::plural(summary.cases.iter().map(|case| case.runs).sum(), "seed");
+    }
+
     let part = match summary.shard.of {
         1 => String::new(),
         of => format!(", shard {}/{of}", summary.shard.number),

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minijinja::{Value as TemplateValue, context};
-use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailingRun, FailureStatus, SeenFailure};
+use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailingRun, FailureStatus, NO_BLOCK, SeenFailure};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, PropertyClass};
 
@@ -27,7 +27,7 @@ pub fn page(summary: &CampaignSummary, notes: &Notes, is_listed: bool) -> String
     let facts = [
         match notes.is_search {
             true => ("Search", Some(describe_seeds(summary).replace("seed block", "seed"))),
-            false if summary.block == super::sweep::NO_BLOCK => ("Campaign", None),
+            false if summary.block == NO_BLOCK => ("Sweep", Some(describe_seeds(summary))),
             false => (
                 "Campaign",
                 Some(format!("{} · {}", summary.name, describe_seeds(summary))),

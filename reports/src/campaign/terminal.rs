@@ -48,6 +48,16 @@ pub fn last_lines(summary: &CampaignSummary, dir: &str, notes: &Notes) -> String
     text
 }
 
+/// Returns a line for each failure of a repeated test, whose runs have already described it.
+pub fn failure_counts(summary: &CampaignSummary) -> Vec<String> {
+    let distinct = summary
+        .failures
+        .iter()
+        .filter(|one| one.status != FailureStatus::Follows);
+    let line = |one: &SeenFailure| format!("failure: {} in {}", sanitize_log_line(&one.id), plural(one.runs, "run"));
+    distinct.take(FAILURES_MAX).map(line).collect()
+}
+
 fn failure_lines(failure: &SeenFailure, summary: &CampaignSummary, dir: &str, notes: &Notes) -> Vec<String> {
     // The failure that it follows has the evidence.
     if failure.status == FailureStatus::Follows && failure.runs > 0 {

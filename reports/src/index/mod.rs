@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use minijinja::{Value as TemplateValue, context};
 use serde::{Deserialize, Serialize};
+use tribunal_history::campaign::NO_BLOCK;
 use tribunal_history::file::{replace, within};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{CampaignSummary, Record as _, Report};
@@ -48,7 +49,7 @@ pub struct Entry {
     pub headline: String,
     /// The system under test.
     pub system: String,
-    /// The workload, `campaign` or `search`.
+    /// The workload, `campaign`, `search` or `sweep`.
     pub workload: String,
     /// True for a campaign.
     pub is_campaign: bool,
@@ -89,12 +90,17 @@ impl Entry {
             systems.retain(|system| !system.is_empty());
 
             let is_search = dir.join("search.jsonl").exists();
+            let kind = match summary.block {
+                _ if is_search => "search",
+                NO_BLOCK => "sweep",
+                _ => "campaign",
+            };
             return Some(Self {
                 path,
                 verdict: words::run_outcome(summary.outcome).to_owned(),
                 headline: text(&summary.headline),
                 system: text(&systems.join(", ")),
-                workload: if is_search { "search" } else { "campaign" }.to_owned(),
+                workload: kind.to_owned(),
                 is_campaign,
                 finished,
                 seed: is_search.then_some(summary.block),

@@ -8,7 +8,7 @@ use clap::Args;
 use itertools::Itertools as _;
 use tribunal_harness::support::program::program;
 use tribunal_harness::verdict::outcome::{ExitPolicy, FailOn};
-use tribunal_history::campaign::FailureStatus;
+use tribunal_history::campaign::{FailureStatus, NO_BLOCK};
 use tribunal_history::{CampaignSummary, Record as _, Report, SweepSummary};
 use tribunal_reports::campaign::SUMMARY_FILE;
 use tribunal_reports::{closing_lines, index};
@@ -76,9 +76,16 @@ pub(crate) fn failing_runs(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
         .filter_map(|failure| failure.examples.iter().find_map(|run| run.dir.as_deref()))
         .map(Path::new);
 
+    // The runs of a sweep are beside its directory, and all others inside.
+    let (root, way_up) = match summary.block {
+        NO_BLOCK => (dir.join("../..").canonicalize()?, "../.."),
+        _ => (dir.to_owned(), ""),
+    };
+    let runs = runs.filter_map(|run| run.strip_prefix(way_up).ok());
+
     // The summary may come from another person.
     let inside = runs.filter(|run| run.components().all(|part| matches!(part, Component::Normal(_))));
-    let runs = inside.unique().map(|run| dir.join(run)).collect_vec();
+    let runs = inside.unique().map(|run| root.join(run)).collect_vec();
     anyhow::ensure!(
         !runs.is_empty(),
         "{} has no failing run: {}",

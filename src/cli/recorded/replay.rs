@@ -69,12 +69,12 @@ fn replay(args: &ReplayArgs, test: &Test) -> anyhow::Result<u8> {
     if output::verbose_count() > 0 {
         output::print_lines(replayed.events.iter().map(format_event));
     }
-    let verdict = &replayed.report.verdict;
+    let verdict = &replayed.test.report.verdict;
     let recorded = Report::load_within(&args.dir, "report.json");
     // An interrupted run ends at a moment that no replay repeats.
     if interrupted.load(Ordering::SeqCst) {
         status!("the replay was interrupted, so it is not compared with the recorded run");
-    } else if recorded.is_ok_and(|recorded| was_interrupted(&recorded, &replayed.report)) {
+    } else if recorded.is_ok_and(|recorded| was_interrupted(&recorded, &replayed.test.report)) {
         status!("the recorded run was interrupted; this replay ran it to its end");
     } else if !compare_with_recorded_run(&args.dir, &replayed)? {
         let word = terminal::verdict(RunOutcome::HarnessError);
@@ -87,7 +87,7 @@ fn replay(args: &ReplayArgs, test: &Test) -> anyhow::Result<u8> {
     }
     terminal::print_closing_lines(&format!(
         "{}  {}",
-        tribunal_reports::verdict(&replayed.report),
+        tribunal_reports::verdict(&replayed.test.report),
         verdict.headline
     ));
     Ok(verdict.exit_code)

@@ -49,10 +49,11 @@ pub(crate) fn run(args: ReportArgs) -> CommandResult {
     Ok(0)
 }
 
-/// Returns the page in `dir`. It is regenerated, unless it is only to be opened, or is that of a search or a campaign.
+/// Returns the page in `dir`. It is regenerated, unless it is only to be opened, or is that of a batch.
 fn find_or_regenerate_page(dir: &Path, open: bool) -> anyhow::Result<PathBuf> {
     let mut pages = ["report.html", "index.html"].into_iter().map(|name| dir.join(name));
-    if let Some(page) = pages.find(|page| (open || page.ends_with("index.html")) && page.is_file()) {
+    let is_batch = dir.join(campaign::SUMMARY_FILE).exists();
+    if let Some(page) = pages.find(|page| (open || is_batch || page.ends_with("index.html")) && page.is_file()) {
         answer!("{}", page.display());
         return Ok(page);
     }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use itertools::Itertools as _;
 use tribunal_history::Event;
 
+use tribunal_batch::batch::recurrence::{first_finding, has_recurred, main_failure};
 use tribunal_batch::reseed::{FailureRate, curve, step};
-use tribunal_batch::shrink::{chosen, failure_modes, first_finding};
 use tribunal_harness::backend::Test;
 use tribunal_harness::backend::simulation::run::{RunOptions, run_in_memory};
 use tribunal_harness::support::threads::cores;
@@ -34,27 +34,25 @@ pub(crate) fn run(
     let deadline = Instant::now() + budget;
     let policy = ExitPolicy::default();
     let first = run_in_memory(test, &policy, RunOptions::new(interrupted));
-    let Some(mode) = chosen(&first.report) else {
+    let Some(failure) = main_failure(&first.test) else {
         say!(
             "error: --reseed needs a failing run, but this one is not: {}",
-            first.report.verdict.headline
+            first.test.report.verdict.headline
         );
         return Ok(EXIT_USAGE);
     };
-    let found = first_finding(&first.report, mode.property);
-    let end = Duration::from_nanos(found.map_or(first.report.run.duration_ns, |finding| finding.time_ns));
-    detail!("failure: {}", first.report.verdict.headline);
+    let found = first_finding(&first.test.report, &failure);
+    let end = Duration::from_nanos(found.map_or(first.test.report.run.duration_ns, |finding| finding.time_ns));
+    detail!("failure: {}", first.test.report.verdict.headline);
     status!("branching from many points with different delays, losses and task orders");
     let points = curve(end, SEEDS, cores(), |at, seed| {
         if Instant::now() >= deadline || interrupted.load(Ordering::SeqCst) {
             return None;
         }
-        let mut options = RunOptions::until_violated(mode.property, interrupted);
+        let mut options = RunOptions::until_violated(failure.property(), interrupted);
         options.reseed = Some((at, seed));
         let run = run_in_memory(test, &policy, options);
-        let fails = failure_modes(&run.report)
-            .iter()
-            .any(|other| other.property == mode.property);
+        let fails = has_recurred(&failure, &run.test, false);
         (!interrupted.load(Ordering::SeqCst)).then_some(fails)
     });
     for point in &points {

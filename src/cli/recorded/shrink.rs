@@ -16,13 +16,14 @@ use crate::cli::process::interrupt;
 use crate::cli::run::TerminalTestRunner;
 use crate::cli::values::positive_duration;
 use crate::cli::warn_if_debug_build;
-use tribunal_batch::shrink::{RunSize, TrialRun, chosen, failure_modes, processes, shrink};
+use tribunal_batch::batch::recurrence::{has_recurred, main_failure};
+use tribunal_batch::shrink::{RunSize, TrialRun, processes, shrink};
 use tribunal_harness::backend::Test;
 use tribunal_harness::backend::simulation::record;
 use tribunal_harness::backend::simulation::run as simulated;
 use tribunal_harness::backend::simulation::run::{InMemoryRun, RunOptions, run_in_memory};
 use tribunal_harness::execution::Quiet;
-use tribunal_harness::output::run_dir;
+use tribunal_harness::output::{RenderedTest, run_dir};
 use tribunal_harness::support::counted;
 use tribunal_harness::verdict::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
 
@@ -163,7 +164,7 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
     let interrupted = interrupt::install_flag()?;
     let deadline = Instant::now() + args.budget.unwrap_or(BUDGETS[0]);
     let tried = |run: InMemoryRun| TrialRun {
-        report: run.report,
+        test: run.test,
         events: run.events,
         clients: run.clients,
     };
@@ -173,32 +174,28 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
         answer!("INTERRUPTED  nothing was shrunk yet");
         return Ok(exit_code(RunOutcome::Interrupted));
     }
-    let Some(mode) = chosen(&first.report) else {
+    let Some(failure) = main_failure(&first.test) else {
         say!(
             "error: nothing to shrink, because the run does not fail: {}",
-            first.report.verdict.headline
+            first.test.report.verdict.headline
         );
         return Ok(EXIT_USAGE);
     };
-    status!("failure: {}", first.report.verdict.headline);
-    status!("shrinking while preserving the violation of {}", mode.property);
-    let shrunk = shrink(&original, &first, |smaller: &SimulatedPlan, property: &str| {
+    status!("failure: {}", first.test.report.verdict.headline);
+    status!("shrinking while preserving the violation of {}", failure.property());
+    let shrunk = shrink(&original, &first, &failure, |smaller: &SimulatedPlan| {
         if Instant::now() >= deadline || interrupted.load(Ordering::SeqCst) {
             return None;
         }
-        let options = RunOptions::until_violated(property, &interrupted);
+        let options = RunOptions::until_violated(failure.property(), &interrupted);
         let run = run_in_memory(&test.replaying(smaller).ok()?, &policy, options);
         // A run that was cut short proves nothing.
         (!interrupted.load(Ordering::SeqCst)).then(|| tried(run))
     });
-    let shrunk = shrunk.context("the run does not fail")?;
     let mut test = test.replaying(&shrunk.plan)?;
     test.write_into(args.run.runs_dir(), FOLDER);
     let (report, dir, _) = simulated::run_test(&test, &policy, &Quiet, &AtomicBool::new(false), false)?;
-    if failure_modes(&report)
-        .iter()
-        .all(|other| other.property != mode.property)
-    {
+    if !has_recurred(&failure, &RenderedTest::load(report.clone(), &dir)?, false) {
         bail!(
             "the smaller run in {} does not fail in the same way; this is a bug in Tribunal",
             dir.display()

@@ -3,14 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use tribunal_batch::batch::summary::Tally;
 use tribunal_batch::batch::{StopRule, in_turn};
 use tribunal_harness::backend::Test;
 use tribunal_harness::backend::simulation::run as simulated;
 use tribunal_harness::config::RunConfig;
 use tribunal_harness::output::RunError;
-use tribunal_harness::verdict::outcome::{ExitPolicy, FailOn, PropertySum};
+use tribunal_harness::verdict::outcome::{ExitPolicy, FailOn};
 use tribunal_history::Report;
 use tribunal_history::report::RunOutcome;
+use tribunal_reports::campaign::failure_counts;
 use tribunal_reports::printed;
 use tribunal_runner::Registry;
 use tribunal_runner::isolation::isolation_tests;
@@ -93,7 +95,7 @@ pub(crate) fn run(args: RunCommand) -> CommandResult {
     }
 
     let mut should_open = args.open;
-    let mut sum = PropertySum::default();
+    let mut tally = Tally::of_repetitions("run", Vec::new());
     let totals = in_turn(1..=args.repeat, StopRule::Never, |&round, totals| {
         if interrupt::was_requested() {
             return Ok(RunOutcome::Interrupted);
@@ -116,33 +118,33 @@ pub(crate) fn run(args: RunCommand) -> CommandResult {
             return Err(usage_error(anyhow::anyhow!("--trace requires --world simulation")));
         }
 
-        match announce_and_run(test, &policy, args.trace.as_deref()) {
-            Ok((report, dir)) => {
-                let outcome = report.verdict.outcome;
-                if should_open && (outcome == RunOutcome::Violation || round == args.repeat) {
-                    results::open_in_browser(&dir.join("report.html"));
-                    should_open = false;
-                }
-                results::print_report(&report, &dir, args.json);
-                sum.add_repetition(outcome, &report.properties);
-                Ok(outcome)
+        let ended = announce_and_run(test.clone(), &policy, args.trace.as_deref()).and_then(|(report, dir)| {
+            let outcome = report.verdict.outcome;
+            if should_open && (outcome == RunOutcome::Violation || round == args.repeat) {
+                results::open_in_browser(&dir.join("report.html"));
+                should_open = false;
             }
-            Err(error) => {
-                print_error(&error);
-                sum.add_repetition(RunOutcome::HarnessError, &[]);
-                Ok(RunOutcome::HarnessError)
-            }
-        }
+            results::print_report(&report, &dir, args.json);
+            tally.add_test(&test, report, &dir).map(|()| outcome)
+        });
+        Ok(ended.unwrap_or_else(|error| {
+            print_error(&error);
+            tally.add_error(&error);
+            RunOutcome::HarnessError
+        }))
     })?;
-
-    let outcome = sum.outcome();
-    let verdict = format!("{}  {totals}", terminal::verdict(outcome));
-    match (args.repeat > 1, args.json) {
-        (false, _) => {}
-        (true, false) => terminal::print_closing_lines(&verdict),
-        (true, true) => status!("{verdict}"),
+    if args.repeat == 1 {
+        return Ok(policy.code(totals.outcome()));
     }
-    Ok(policy.code(outcome))
+
+    let summary = tally.summarize(&policy, Vec::new(), totals.count(RunOutcome::Interrupted) > 0);
+    let mut lines = failure_counts(&summary);
+    lines.push(format!("{}  {totals}", terminal::verdict(summary.outcome)));
+    match args.json {
+        true => lines.iter().for_each(|line| status!("{line}")),
+        false => terminal::print_closing_lines(&lines.join("\n")),
+    }
+    Ok(summary.exit_code)
 }
 
 /// Like [`run_with_progress`], but first introduces the test. Its seed lets you repeat even a run that hangs.

@@ -13,6 +13,7 @@ use tribunal_harness::config::resolve::ignored::IgnoredSetting;
 use tribunal_harness::config::settings::{CoverageFlags, SimulationFlags};
 use tribunal_harness::output::run_dir;
 use tribunal_history::Record as _;
+use tribunal_reports::campaign::{SUMMARY_FILE, failure_counts};
 use tribunal_runner::Registry;
 use tribunal_store::defect::Defect;
 pub(crate) use worker::{WorkerArgs, run as run_worker};
@@ -139,7 +140,7 @@ fn run_sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     status!("starting at seed {first}, {} at a time", sweep.jobs);
     let began = Instant::now();
     let shown = BatchProgressDisplay::new(total, "seed");
-    let (summary, gap) = sweep.run(&interrupted, &|sums, failing| match failing {
+    let (statistics, mut summary) = sweep.run(&interrupted, &|sums, failing| match failing {
         Some(failing) => shown.show_failing_run(&format!("seed {}: {}", failing.seed, failing.headline)),
         None => shown.show_counts(
             began.elapsed(),
@@ -148,26 +149,20 @@ fn run_sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
         ),
     });
     drop(shown);
-    let file = directory.join("summary.json");
-    summary.save(&file)?;
-    let dir = sweep.write_report(
-        &summary,
-        summary::describe_seed_counts(&summary, gap.as_deref()),
-        began.elapsed(),
-    )?;
+
+    statistics.save(&directory.join(SUMMARY_FILE))?;
+    summary.headline = summary::describe_seed_counts(&statistics, &summary.headline);
+    let dir = sweep.write_reports(&statistics, &summary)?;
     results::update_index(&args.runs_dir);
-    args.verdict.open_if_requested(&dir.join("report.html"));
+    args.verdict.open_if_requested(&dir.join("index.html"));
 
     if args.json {
-        output::print_json_record(&summary);
+        output::print_json_record(&statistics);
     } else {
-        terminal::print_closing_lines(&summary::format_summary(
-            &summary,
-            gap.as_deref(),
-            began.elapsed(),
-            &sweep.flags,
-            &dir.join("summary.json"),
-        ));
+        let mut lines = summary::format_seeds(&statistics, began.elapsed(), &sweep.flags, &dir.join(SUMMARY_FILE));
+        lines.extend(failure_counts(&summary));
+        lines.push(format!("{}  {}", terminal::verdict(summary.outcome), summary.headline));
+        terminal::print_closing_lines(&lines.join("\n"));
     }
     Ok(summary.exit_code)
 }

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use tribunal_batch::sweep::ineffective_faults;
 use tribunal_harness::support::grouped;
 use tribunal_harness::support::program::program;
 use tribunal_history::report::RunOutcome;
@@ -12,7 +11,6 @@ use tribunal_reports::plural;
 use tribunal_reports::shell_word;
 
 use super::{OLD_COPIES, SLOW_LINKS};
-use crate::cli::console::terminal;
 
 /// Number of seeds that the last line lists.
 const LISTED_MAX: usize = 20;
@@ -37,14 +35,8 @@ fn seeds_per_second(summary: &SweepSummary, took: Duration) -> f64 {
     summary.seeds as f64 / took.as_secs_f64().max(1e-3)
 }
 
-/// Formats the summary for people. `words` are the flags of each run, and `file` contains all counts.
-pub(super) fn format_summary(
-    summary: &SweepSummary,
-    gap: Option<&str>,
-    took: Duration,
-    words: &[String],
-    file: &Path,
-) -> String {
+/// Returns the lines before the verdict. `words` are the flags of each run, and `file` contains all counts.
+pub(super) fn format_seeds(summary: &SweepSummary, took: Duration, words: &[String], file: &Path) -> Vec<String> {
     let mut lines = vec![format!(
         "{}, {:.2} simulated hours, {} successful operations, in {:.1} s ({:.1} seeds/s)",
         plural(summary.seeds, "seed"),
@@ -91,16 +83,11 @@ pub(super) fn format_summary(
     if summary.outcome == RunOutcome::Pass && words.iter().any(|word| word.starts_with("--defect=")) {
         lines.push("the planted bug was not caught; try more seeds".to_owned());
     }
-    lines.push(format!(
-        "{}  {}",
-        terminal::verdict(summary.outcome),
-        describe_seed_counts(summary, gap)
-    ));
-    lines.join("\n")
+    lines
 }
 
-/// Returns the counts of seeds, with the numbers of the first ones that did not pass.
-pub(super) fn describe_seed_counts(summary: &SweepSummary, gap: Option<&str>) -> String {
+/// Returns the counts of seeds, with the numbers of the first ones that did not pass. The `headline` of their sum names a gap.
+pub(super) fn describe_seed_counts(summary: &SweepSummary, headline: &str) -> String {
     let listed = |seeds: &[FailingSeed]| {
         let mut numbers: Vec<String> = seeds.iter().take(LISTED_MAX).map(|one| one.seed.to_string()).collect();
         numbers.extend((seeds.len() > LISTED_MAX).then(|| "…".to_owned()));
@@ -118,13 +105,7 @@ pub(super) fn describe_seed_counts(summary: &SweepSummary, gap: Option<&str>) ->
         );
     }
     if summary.outcome == RunOutcome::InsufficientCoverage {
-        text += &match ineffective_faults(&summary.faults).as_slice() {
-            [] => format!("; {}", gap.unwrap_or("no seed has finished; raise --budget")),
-            faults => format!(
-                "; these faults never took effect: {}; raise --time-limit or --seeds",
-                faults.join(", ")
-            ),
-        };
+        text += &format!("; {headline}");
     }
     text
 }
@@ -154,14 +135,15 @@ mod tests {
             counters: [("elections".to_owned(), 7)].into(),
         };
         let file = "runs/simulate/summary.json";
-        let text = format_summary(&summary, None, Duration::from_secs(1), &[], Path::new(file));
+        let text = format_seeds(&summary, Duration::from_secs(1), &[], Path::new(file)).join("\n");
         let next = format!("shrink: {} shrink runs/simulate/x-2", program());
         for expected in ["report: runs/simulate/x-2/report.html", &next, file, "not confirmed"] {
             assert!(text.contains(expected), "{expected}: {text}");
         }
         assert!(!text.contains("elections"), "counters are in the file: {text}");
+
+        assert_eq!(describe_seed_counts(&summary, "1 new failure"), "1 seed, 1 failing: 2");
         summary.outcome = RunOutcome::InsufficientCoverage;
-        assert!(text.ends_with("\nFAIL  1 seed, 1 failing: 2"), "{text}");
-        assert!(describe_seed_counts(&summary, None).contains("never took effect: pause; raise"));
+        assert!(describe_seed_counts(&summary, "the gap").ends_with("; the gap"));
     }
 }

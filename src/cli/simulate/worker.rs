@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
-use tribunal_batch::sweep::{Scenario, SeedResult, run_seed};
+use tribunal_batch::sweep::{Scenario, run_seed};
 use tribunal_harness::config::settings::{CoverageFlags, SimulationFlags};
+use tribunal_history::Record as _;
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Record as _, SeedOutcome};
 
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
@@ -54,15 +54,15 @@ fn run_requested_seeds(args: &WorkerArgs) -> anyhow::Result<()> {
         let defect = args.settings.defect();
         let run_scenario = |scenario: Scenario| scenario.run_seed(seed, defect.as_deref(), args.write.as_deref());
         let outcome = if args.old_copies {
-            run_scenario(Scenario::OldCopies)?.into()
+            run_scenario(Scenario::OldCopies)?
         } else if args.slow_links {
-            run_scenario(Scenario::SlowLinks)?.into()
+            run_scenario(Scenario::SlowLinks)?
         } else if is_default && seed % SLOW_LINKS_PERIOD == 0 {
             let slow = run_scenario(Scenario::SlowLinks)?;
 
             // A report covers only the ordinary run, so it could say PASS about a seed that has failed.
-            let directory = args.write.as_deref().filter(|_| slow.outcome == RunOutcome::Pass);
-            merge_slow_links_outcome(run_seed(&run, seed, directory, &interrupted)?, slow)
+            let directory = args.write.as_deref().filter(|_| slow.outcome() == RunOutcome::Pass);
+            run_seed(&run, seed, directory, &interrupted)?.with_slow_links(slow)
         } else {
             run_seed(&run, seed, args.write.as_deref(), &interrupted)?
         };
@@ -72,17 +72,4 @@ fn run_requested_seeds(args: &WorkerArgs) -> anyhow::Result<()> {
         out.flush()?;
     }
     Ok(())
-}
-
-/// Adds the test of slow links to a seed's ordinary run. It has its own cluster, so that run stays the same.
-fn merge_slow_links_outcome(mut ordinary: SeedResult, slow: SeedOutcome) -> SeedResult {
-    let has_no_failure = matches!(
-        ordinary.summary.outcome,
-        RunOutcome::Pass | RunOutcome::InsufficientCoverage
-    );
-    if has_no_failure && slow.outcome != RunOutcome::Pass {
-        return slow.into();
-    }
-    ordinary.summary.counters.extend(slow.counters);
-    ordinary
 }

@@ -1,9 +1,10 @@
-//! The summary of a campaign: its results, and which of its failures are new.
+//! The summary of a batch: its results, and which of its failures are new.
 //!
 //! Runs are added one by one and not kept. A failure counts unless it is accepted or, if only new ones are asked for,
 //! is known from a baseline. Coverage is evaluated over all runs of a case, since one run may reach what another did
 //! not. A shard leaves that to the merged campaign.
 
+mod repetitions;
 mod status;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -32,10 +33,11 @@ use tribunal_harness::verdict::{Assessment, BuiltInProperty, Gap};
 /// Largest number of runs that are named for each failure and case.
 const EXAMPLES_MAX: usize = 3;
 
-/// The accumulated results of a campaign's runs.
+/// The sum of the runs of a batch.
 #[derive(Clone, Debug)]
-pub(crate) struct Tally<'p> {
-    plan: &'p CampaignPlan,
+pub struct Tally {
+    plan: CampaignPlan,
+    kind: BatchKind,
     cases: Vec<CaseSummary>,
     /// The properties of each case.
     sums: Vec<PropertySum>,
@@ -43,9 +45,22 @@ pub(crate) struct Tally<'p> {
     properties: Vec<Vec<Assessed>>,
     chances: Vec<Chances>,
     failures: BTreeMap<FailureKey, TrackedFailure>,
-    pub(super) allowed: Vec<CoverageGap>,
-    /// For a search: the coverage of all tests together, and the words for its untested faults.
-    search: Option<(Vec<Assessed>, String)>,
+    pub(crate) allowed: Vec<CoverageGap>,
+}
+
+/// The kinds of batch, which differ in the coverage that they need.
+#[derive(Clone, Debug)]
+enum BatchKind {
+    /// Each case has to run, and to meet its own coverage.
+    Campaign,
+    /// Only the coverage of all tests together counts.
+    Search {
+        coverage: Vec<Assessed>,
+        /// The words for the untested faults in the headline.
+        untested_faults: String,
+    },
+    /// The only case has to meet its own coverage, and this further one.
+    Repetitions { coverage: Vec<Assessed> },
 }
 
 /// The baseline of a campaign, and the rules that decide which failures count.
@@ -61,9 +76,9 @@ pub struct Comparison<'a> {
     pub policy: &'a ExitPolicy,
 }
 
-impl<'p> Tally<'p> {
+impl Tally {
     /// Creates a tally without runs.
-    pub(crate) fn new(plan: &'p CampaignPlan) -> Self {
+    pub(crate) fn new(plan: &CampaignPlan) -> Self {
         let mut cases: Vec<CaseSummary> = plan
             .cases
             .iter()
@@ -83,21 +98,23 @@ impl<'p> Tally<'p> {
             cases[case].planned += 1;
         }
         Self {
-            plan,
+            plan: plan.clone(),
+            kind: BatchKind::Campaign,
             sums: vec![PropertySum::default(); cases.len()],
             properties: Vec::new(),
             chances: vec![Chances::default(); cases.len()],
             cases,
             failures: BTreeMap::new(),
             allowed: Vec::new(),
-            search: None,
         }
     }
 
-    /// Ends the tally of a search, which plans no number of runs.
+    /// Ends the tally of a search.
     pub(super) fn end_search(&mut self, coverage: Vec<Assessed>, untested_faults: String) {
-        self.cases.iter_mut().for_each(|case| case.planned = case.runs);
-        self.search = Some((coverage, untested_faults));
+        self.kind = BatchKind::Search {
+            coverage,
+            untested_faults,
+        };
     }
 
     pub(crate) fn add(&mut self, run: &RunRecord) {
@@ -127,6 +144,11 @@ impl<'p> Tally<'p> {
         problems: Vec<String>,
         interrupted: bool,
     ) -> CampaignSummary {
+        // Only a campaign plans a number of runs.
+        if !matches!(self.kind, BatchKind::Campaign) {
+            self.cases.iter_mut().for_each(|case| case.planned = case.runs);
+        }
+
         let runs: u64 = self.cases.iter().map(|case| case.runs).sum();
         let planned: u64 = self.cases.iter().map(|case| case.planned).sum();
         for (case, sum) in self.cases.iter_mut().zip(&self.sums) {
@@ -149,11 +171,8 @@ impl<'p> Tally<'p> {
 
         let rates = failures.iter().map(|seen| seen.rate.clone()).collect();
         let failures: Vec<SeenFailure> = failures.into_iter().map(|seen| seen.failure).collect();
-        let mut headline = format!(
-            "{} · {}",
-            self.headline(outcome, &failures, &coverage),
-            self.describe_runs(runs, planned)
-        );
+        let mut headline = self.headline(outcome, &failures, &coverage);
+        headline.extend(self.describe_runs(runs, planned).map(|runs| format!(" · {runs}")));
         let mut cases = self.plan.cases.iter().zip(&self.cases);
         if let Some((saved, _)) = cases.find(|(planned, case)| case.failing > 0 && is_saved_test(planned))
             && comparison.only_new
@@ -181,16 +200,17 @@ impl<'p> Tally<'p> {
             cases: self.cases,
             problems,
             rates,
+            faults: BTreeMap::new(),
+            counters: BTreeMap::new(),
         }
     }
 
     fn all_coverage_properties(&self) -> Vec<Assessed> {
-        let mut properties = match &self.search {
-            Some((properties, _)) => properties.clone(),
-            None => {
-                let of_cases = self.properties.iter().flatten();
-                of_cases.cloned().chain([self.every_case_ran_property()]).collect()
-            }
+        let of_cases = self.properties.iter().flatten().cloned();
+        let mut properties = match &self.kind {
+            BatchKind::Campaign => of_cases.chain([self.every_case_ran_property()]).collect(),
+            BatchKind::Search { coverage, .. } => coverage.clone(),
+            BatchKind::Repetitions { coverage } => coverage.iter().cloned().chain(of_cases).collect(),
         };
         properties.retain(|property| !property.is_failure());
         allow_coverage_gaps(&self.allowed, &mut properties);
@@ -234,13 +254,15 @@ impl<'p> Tally<'p> {
         BuiltInProperty::Cases.property(assessment.with_remedy("raise the budget").fail_if_untested())
     }
 
-    fn describe_runs(&self, runs: u64, planned: u64) -> String {
+    fn describe_runs(&self, runs: u64, planned: u64) -> Option<String> {
         let cases = counted(self.cases.len(), "case");
-        match &self.search {
-            Some(_) => plural(runs, "test"),
-            None if runs == planned => format!("{} of {cases}", plural(runs, "run")),
-            None => format!("{} of {} of {cases}", grouped(runs), plural(planned, "run")),
-        }
+        Some(match &self.kind {
+            BatchKind::Campaign if runs == planned => format!("{} of {cases}", plural(runs, "run")),
+            BatchKind::Campaign => format!("{} of {} of {cases}", grouped(runs), plural(planned, "run")),
+            BatchKind::Search { .. } => plural(runs, "test"),
+            // Their commands count seeds or outcomes.
+            BatchKind::Repetitions { .. } => return None,
+        })
     }
 
     fn headline(&self, outcome: RunOutcome, failures: &[SeenFailure], coverage: &[Assessed]) -> String {
@@ -268,7 +290,7 @@ impl<'p> Tally<'p> {
         let first = |verdict| coverage.iter().find(|property| property.verdict() == verdict);
         let has_run = self.cases.iter().any(|case| case.runs > 0);
         parts.extend(match outcome {
-            _ if !has_run && self.search.is_none() => Some("nothing was run".to_owned()),
+            _ if !has_run && !matches!(self.kind, BatchKind::Search { .. }) => Some("nothing was run".to_owned()),
             // What was undecided explains the gaps that follow from it.
             RunOutcome::Inconclusive => coverage
                 .iter()
@@ -297,8 +319,8 @@ impl<'p> Tally<'p> {
     }
 
     fn describe_gaps(&self, coverage: &[Assessed]) -> String {
-        if let Some((_, faults)) = &self.search {
-            return describe_untested(coverage, faults);
+        if let BatchKind::Search { untested_faults, .. } = &self.kind {
+            return describe_untested(coverage, untested_faults);
         }
 
         // One case may test what another case of the same system leaves out.

@@ -11,14 +11,17 @@ use tribunal_history::campaign::RecordedRate;
 use tribunal_history::campaign::{CampaignSummary, FailingRun, Failure, FailureStatus, SeenFailure};
 use tribunal_history::{AnomalyClass, PropertyClass};
 
-use super::{Comparison, EXAMPLES_MAX, Tally};
-use crate::batch::earlier::FormerIds;
+use super::{BatchKind, Comparison, EXAMPLES_MAX, Tally};
 use crate::batch::matching::{current_system, is_same_failure, matches_accepted_entry};
 use crate::batch::plan::{fixed_seed, is_saved_test};
 use crate::batch::rate;
 use crate::batch::record::RunRecord;
+use crate::batch::stored::FormerIds;
 use tribunal_harness::verdict::Assessed;
 use tribunal_harness::verdict::{Assessment, FailureId};
+
+/// Largest number of runs that are named for a failure of a repeated test, whose page has room for more.
+const REPETITIONS_NAMED_MAX: usize = 50;
 
 /// A failure, and the runs that it was seen in.
 #[derive(Clone, Debug)]
@@ -65,7 +68,7 @@ impl TrackedFailure {
     }
 }
 
-impl Tally<'_> {
+impl Tally {
     pub(super) fn add_failure(&mut self, system: &str, failure: &Failure, run: &RunRecord) {
         let case = &self.cases[run.case].name;
         let seen = self.failures.entry((system.to_owned(), failure.id.clone()));
@@ -88,8 +91,8 @@ impl Tally<'_> {
             )
         });
         let (id, _) = FailureId::with_faults(&failure.id);
-        seen.former
-            .add(&id, run.outputs.as_ref().and_then(|outputs| outputs.get(&id)));
+        let output = run.outputs.as_ref().and_then(|outputs| outputs.get(&id));
+        seen.former.add(&id, &failure.property, output);
         seen.rate.has_current_id |= run.outputs.is_some();
         seen.is_clearest |= failure.after.is_none();
         seen.always_counts |= failure.class == PropertyClass::Harness || is_saved_test(&self.plan.cases[run.case]);
@@ -97,7 +100,12 @@ impl Tally<'_> {
         seen.clearer.extend(failure.after.clone());
         let seen = &mut seen.failure;
         seen.runs += 1;
-        if seen.examples.iter().filter(|example| example.case == *case).count() < EXAMPLES_MAX {
+
+        let examples_max = match self.kind {
+            BatchKind::Repetitions { .. } => REPETITIONS_NAMED_MAX,
+            _ => EXAMPLES_MAX,
+        };
+        if seen.examples.iter().filter(|example| example.case == *case).count() < examples_max {
             seen.examples.push(FailingRun {
                 case: case.clone(),
                 seed: fixed_seed(&self.plan.cases[run.case]).unwrap_or(run.seed),
@@ -147,10 +155,9 @@ impl Tally<'_> {
                 .map(|failure| self.without_runs(failure, baseline)),
         );
         let is_recurrence = |before: &TrackedFailure, now: &TrackedFailure| {
-            let former = (!before.rate.has_current_id).then_some(&now.former);
             now.failure.runs > 0
                 && before.failure.system == now.failure.system
-                && is_same_failure(&before.failure, &now.failure, former)
+                && is_same_failure(&before.failure, before.rate.has_current_id, &now.failure, &now.former)
         };
 
         for seen in self.failures.values_mut() {

@@ -3,8 +3,8 @@ use tribunal_history::campaign::{Accepted, CampaignCase, Failure, Shard};
 use tribunal_history::campaign::CampaignRun;
 
 use super::*;
-use crate::batch::earlier::read_run;
 use crate::batch::matching::unused_acceptances;
+use crate::batch::stored::read_run;
 use tribunal_harness::verdict::outcome::FailOn;
 
 pub(crate) fn plan(accepted: &[(&str, &str)]) -> CampaignPlan {
@@ -487,7 +487,7 @@ fn case_without_runs_prevents_pass_unless_allowed() {
     BuiltInProperty::Cases.assert_expected_outcomes([tally.every_case_ran_property(), incomplete]);
 }
 
-fn only_new(tally: Tally<'_>, baseline: Option<&CampaignSummary>) -> CampaignSummary {
+fn only_new(tally: Tally, baseline: Option<&CampaignSummary>) -> CampaignSummary {
     let comparison = Comparison {
         baseline,
         only_new: true,

@@ -55,6 +55,14 @@ impl FailureId {
         }
     }
 
+    /// Returns the identity of replicas that differ.
+    pub fn divergence() -> Self {
+        Self {
+            anomaly: Some(AnomalyClass::MembersDiffer),
+            ..Self::of_property(BuiltInProperty::MembersAgree.id())
+        }
+    }
+
     /// Reads the ID of a failure in a campaign, which ends with the faults of its test. Returns those too.
     pub fn with_faults(id: &str) -> (Self, &str) {
         let (identity, faults) = id.rsplit_once('/').unwrap_or((id, ""));
@@ -73,6 +81,7 @@ impl FailureId {
         self
     }
 
+    /// Returns the ID of the violated property.
     pub fn property(&self) -> &str {
         &self.property
     }
@@ -100,6 +109,22 @@ impl FailureId {
     /// Returns true if it names the bug itself. Two such failures are two bugs, even if clients see the same.
     pub fn names_the_bug(&self) -> bool {
         self.is_crash() || self.anomaly == Some(AnomalyClass::BrokenPromise)
+    }
+
+    /// Returns true if `other` may be the same bug in a repeated or smaller test. One bug shows as a lost write in one run
+    /// and as a stale read in the next, so the anomaly does not count. The error of a crash does.
+    ///
+    /// If the system `has_status`, a run ends at whichever symptom a sample or a client happens to see first.
+    pub fn may_recur_as(&self, other: &Self, has_status: bool) -> bool {
+        let symptoms = [
+            "linearizable",
+            BuiltInProperty::MembersAgree.id(),
+            BuiltInProperty::OneLeader.id(),
+        ];
+        if self.property != other.property {
+            return has_status && [self, other].iter().all(|id| symptoms.contains(&id.property()));
+        }
+        !self.is_crash() || self.cause.is_empty() || self.cause.first() == other.cause.first()
     }
 }
 
@@ -224,21 +249,6 @@ pub fn identify_failures(properties: &[Assessed], findings: &[Finding], causes: 
         .collect()
 }
 
-/// Returns the properties whose violation shows the same bug as one of `property`. With a status, a run ends at whichever
-/// of them a sample or a client happens to see first.
-#[cfg(feature = "bundled")]
-pub fn equivalent_properties(property: &str, has_status: bool) -> Vec<&str> {
-    let symptoms = [
-        "linearizable",
-        BuiltInProperty::MembersAgree.id(),
-        BuiltInProperty::OneLeader.id(),
-    ];
-    match has_status && symptoms.contains(&property) {
-        true => symptoms.into(),
-        false => vec![property],
-    }
-}
-
 /// Returns true for the finding of a quorum probe. Unlike the auditor of a simulation, a probe knows no log entry.
 pub(crate) fn is_from_probe(finding: &Finding) -> bool {
     finding.property == BuiltInProperty::Quorum.id()
@@ -247,6 +257,11 @@ pub(crate) fn is_from_probe(finding: &Finding) -> bool {
 
 /// Returns the kind of operation that shows a finding: a read, or an update that took effect on lost state.
 fn revealing_operation(finding: &Finding) -> Option<&'static str> {
+    // Not every run looks for the request behind a divergence, or finds it.
+    if finding.property == BuiltInProperty::MembersAgree.id() {
+        return None;
+    }
+
     // Cycles and watches had their IDs before their findings marked an operation.
     let blocked = finding
         .blocked
@@ -282,6 +297,29 @@ mod tests {
         }
         let (id, faults) = FailureId::with_faults("durability/lost-write/read/kill");
         assert!(id.is_lost_write() && id.cause().is_empty() && faults == "kill");
+    }
+
+    #[test]
+    fn bug_may_recur_with_another_anomaly_but_not_with_another_error() {
+        let stale = "linearizable/stale-read/read";
+        let divergence = "members-agree/members-differ";
+        for (id, other, has_status, expected) in [
+            (stale, "linearizable/lost-write/update", false, true),
+            (stale, divergence, false, false),
+            (stale, divergence, true, true),
+            (stale, "no-crash/short-read", true, false),
+            (
+                "no-crash/short-read/in-wal_rs",
+                "no-crash/short-read/in-log_rs",
+                false,
+                true,
+            ),
+            ("no-crash/short-read", "no-crash/bad-index", false, false),
+            ("no-crash", "no-crash/bad-index", false, true),
+        ] {
+            let [id, other] = [id, other].map(|text| FailureId::from(text.to_owned()));
+            assert_eq!(id.may_recur_as(&other, has_status), expected, "{id} as {other}");
+        }
     }
 
     #[test]

@@ -29,8 +29,6 @@ pub use self::cause::WORDS_SHOWN;
 pub use self::cause::stable_words;
 pub use self::failure::FailureId;
 pub use self::failure::TestFailure;
-#[cfg(feature = "bundled")]
-pub use self::failure::equivalent_properties;
 pub use self::failure::identify_failures;
 pub(crate) use self::failure::is_from_probe;
 pub(crate) use self::judgement::unseen;

@@ -14,7 +14,7 @@ use tribunal_history::{Outcome, PropertyClass};
 use tribunal_reports::grouped;
 
 use super::Assessed;
-use super::outcome::{combine, decide};
+use super::outcome::decide;
 use super::{BuiltInProperty, severity};
 
 /// The sum of the properties of several runs.
@@ -26,8 +26,6 @@ pub struct PropertySum {
     has_pass: bool,
     /// True if a repetition has exercised its workload. A report has that property only if it is missing.
     is_exercised: bool,
-    /// The worst outcome that no property explains, such as an interruption.
-    unexplained: Option<RunOutcome>,
 }
 
 /// The runs in which a property had one verdict.
@@ -38,22 +36,14 @@ struct VerdictCount {
 }
 
 impl PropertySum {
-    /// Adds a run of the same test as all the others. A run without a report has no properties.
-    pub fn add_repetition(&mut self, ended: RunOutcome, properties: &[tribunal_history::Property]) {
-        self.add_run(ended, &Vec::from_iter(properties.iter().map(Assessed::from)));
-    }
-
-    /// Like [`PropertySum::add_repetition`], for results that are not yet rendered.
+    /// Adds a run of the same test as all the others.
     pub fn add_run(&mut self, ended: RunOutcome, properties: &[Assessed]) {
         self.add(properties);
 
-        let explained = decide(properties, false);
-        let is_pass = |outcome| outcome == RunOutcome::Pass;
-        let has_passed = is_pass(ended) && is_pass(explained);
+        let has_passed = [ended, decide(properties, false)]
+            .iter()
+            .all(|one| *one == RunOutcome::Pass);
         self.has_pass |= has_passed;
-        if ended != explained {
-            self.unexplained = Some(combine(self.unexplained.into_iter().chain([ended])));
-        }
 
         let has_operations =
             |one: &Assessed| BuiltInProperty::EnoughOperations.matches(one) && one.verdict() == Outcome::Pass;
@@ -99,12 +89,6 @@ impl PropertySum {
             Some(property)
         });
         rows.collect()
-    }
-
-    /// Returns the outcome of all runs together.
-    pub fn outcome(&self) -> RunOutcome {
-        let explained = (!self.properties.is_empty()).then(|| decide(&self.properties(), false));
-        combine(explained.into_iter().chain(self.unexplained))
     }
 
     fn is_closed_gap(&self, property: &Assessed) -> bool {
@@ -208,7 +192,7 @@ mod tests {
             let runs = runs.split(", ").collect_vec();
             for order in runs.iter().copied().permutations(runs.len()) {
                 let sum = sum_of(order);
-                assert_eq!(exit_code(sum.outcome()), expected, "{runs:?}");
+                assert_eq!(exit_code(decide(&sum.properties(), false)), expected, "{runs:?}");
                 assert_eq!(sum.properties(), sum_of(runs.clone()).properties());
             }
         }
@@ -222,7 +206,7 @@ mod tests {
 
         let mut sum = PropertySum::default();
         sum.add(&properties);
-        assert_eq!(sum.outcome(), RunOutcome::InsufficientCoverage);
+        assert_eq!(decide(&sum.properties(), false), RunOutcome::InsufficientCoverage);
     }
 
     #[test]
@@ -236,20 +220,6 @@ mod tests {
         let mut sum = PropertySum::default();
         sum.add(&run("+safe -triggers"));
         sum.add(&run("+safe"));
-        assert_eq!(sum.outcome(), RunOutcome::InsufficientCoverage);
-    }
-
-    #[test]
-    fn run_without_report_keeps_its_outcome() {
-        for ended in [
-            RunOutcome::HarnessError,
-            RunOutcome::Interrupted,
-            RunOutcome::Inconclusive,
-            RunOutcome::Violation,
-        ] {
-            let mut sum = sum_of(["+safe"]);
-            sum.add_repetition(ended, &[]);
-            assert_eq!(sum.outcome(), ended);
-        }
+        assert_eq!(decide(&sum.properties(), false), RunOutcome::InsufficientCoverage);
     }
 }

@@ -48,8 +48,8 @@ pub struct SimulationResult {
 /// The result of a run that left nothing on disk.
 #[derive(Debug)]
 pub struct InMemoryRun {
-    /// The report; its directory does not exist.
-    pub report: Report,
+    /// The report, whose directory does not exist, and the results behind it.
+    pub test: RenderedTest,
     /// The history.
     pub events: Vec<Event>,
     /// The client of each process, by the process's number.
@@ -103,21 +103,6 @@ pub fn run_test(
 
 /// Runs a test in virtual time and checks it, without leaving anything on disk.
 pub fn run_in_memory(test: &Test, policy: &ExitPolicy, options: RunOptions<'_>) -> InMemoryRun {
-    let (rendered, events, clients, ended) = render_in_memory(test, policy, options);
-    InMemoryRun {
-        report: rendered.report,
-        events,
-        clients,
-        ended,
-    }
-}
-
-/// Like [`run_in_memory`], with the results behind the report.
-pub fn render_in_memory(
-    test: &Test,
-    policy: &ExitPolicy,
-    options: RunOptions<'_>,
-) -> (RenderedTest, Vec<Event>, Vec<u32>, SimulationResult) {
     let schedule = test.schedule();
     let mut simulation = new_simulation(test, options.keep_trace);
     let recorder = Recorder::in_memory(Box::new(harness_clock(&simulation)), test.spec.total_clients());
@@ -146,7 +131,12 @@ pub fn render_in_memory(
         }),
         ..Sources::default()
     };
-    (results.render(policy, sources), events, clients, ended)
+    InMemoryRun {
+        test: results.render(policy, sources),
+        events,
+        clients,
+        ended,
+    }
 }
 
 /// Runs a test in virtual time, and passes every event that its nodes record to `observer`. It checks nothing.

@@ -4,13 +4,18 @@
 //! had fewer parts, and campaigns, searches and crash tests each named a crash in their own way.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use itertools::Itertools as _;
-use tribunal_history::campaign::{CampaignRun, SeenFailure};
+use tribunal_clients::redact_argument;
+use tribunal_history::campaign::{CampaignPlan, CampaignRun, CampaignSummary, SeenFailure};
 use tribunal_history::crash::CrashCause;
-use tribunal_history::{FaultKind, Property};
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{FaultKind, Outcome, Property, PropertyClass, Record as _, Report};
+use tribunal_reports::campaign::SUMMARY_FILE;
 use tribunal_reports::{EXCEPTIONS_PROPERTY, outage};
 
+use super::plan::redact_cases;
 use super::record::RunRecord;
 use tribunal_harness::checks::liveness::UNREADABLE_KEY;
 use tribunal_harness::output::{Course, SurvivedException};
@@ -67,6 +72,60 @@ pub(crate) fn read_run(run: &CampaignRun) -> RunRecord {
     RunRecord::with_results(run.clone(), run.properties.iter().map(read_property).collect(), course)
 }
 
+/// Returns the main failure of a run that has only a report. That does not name the cause.
+pub(super) fn main_failure(report: &Report) -> Option<FailureId> {
+    let violated = report.properties.iter().find(|row| {
+        row.verdict == Outcome::Fail && matches!(row.class, PropertyClass::Safety | PropertyClass::Liveness)
+    })?;
+    Some(match report.findings.first() {
+        Some(finding) if outage::is_outage(finding) => FailureId::of_property(&finding.property),
+        Some(finding) => FailureId::of_finding(&finding.property, finding),
+        None => FailureId::of_property(&violated.id),
+    })
+}
+
+/// Returns true if a batch without `batch.json` ran to its end. Its summary is missing after a kill.
+pub(super) fn has_finished(dir: &Path) -> bool {
+    let summary = CampaignSummary::load_within(dir, SUMMARY_FILE);
+    summary.is_ok_and(|summary| summary.outcome != RunOutcome::Interrupted)
+}
+
+/// Removes the secrets that were recorded in the options of systems.
+pub(super) fn redact_plan(plan: &mut CampaignPlan) {
+    redact_cases(&mut plan.cases);
+    for accepted in &mut plan.accepted {
+        accepted.system = accepted.system.as_deref().map(redact_argument);
+    }
+}
+
+/// Like [`redact_plan`], for the command of a run.
+pub(super) fn redact_run(run: &mut CampaignRun) {
+    if run.command.contains(".toml:") {
+        for word in shlex::split(&run.command).unwrap_or_default() {
+            run.command = run.command.replace(&word, &redact_argument(&word));
+        }
+    }
+}
+
+/// Returns the IDs that campaigns gave to a failure of `property` while only searches used the present one.
+fn ids_in_campaigns(id: &FailureId, property: &str) -> Vec<FailureId> {
+    let text = id.to_string();
+    let rest = &text[id.property().len()..];
+    let is_divergence = *id == FailureId::divergence();
+
+    let mut ids = Vec::new();
+    if property == BuiltInProperty::CrashRecovery.id() && property != id.property() {
+        ids.push(match id.is_crash() {
+            true => format!("{property}/broken-promise/the-node-exits{rest}"),
+            false => format!("{property}{rest}"),
+        });
+        ids.extend(is_divergence.then(|| format!("{property}/broken-promise/the-replicas-diverge")));
+    } else if is_divergence {
+        ids.extend(["read", "update"].map(|request| format!("{id}/{request}")));
+    }
+    ids.into_iter().map(FailureId::from).collect()
+}
+
 fn promise_in(sentence: &str) -> Option<&'static str> {
     let promises = [
         ("could receive, but a quorum", "replicated"),
@@ -79,14 +138,28 @@ fn promise_in(sentence: &str) -> Option<&'static str> {
 /// The IDs, without their faults, that earlier releases would have given to a failure.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FormerIds {
+    /// Those that are as exact as the present one.
+    synonyms: BTreeSet<FailureId>,
     ids: BTreeSet<String>,
     /// The words of its errors.
     errors: BTreeSet<String>,
 }
 
 impl FormerIds {
-    /// Adds those of one occurrence.
-    pub(crate) fn add(&mut self, id: &FailureId, output: Option<&CrashCause>) {
+    /// Adds those of one occurrence, which has violated `property`.
+    pub(crate) fn add(&mut self, id: &FailureId, property: &str, output: Option<&CrashCause>) {
+        self.add_less_exact(id, output);
+        for synonym in ids_in_campaigns(id, property) {
+            self.add_less_exact(&synonym, output);
+            self.synonyms.insert(synonym);
+        }
+    }
+
+    pub(crate) fn synonyms(&self) -> impl Iterator<Item = &FailureId> {
+        self.synonyms.iter()
+    }
+
+    fn add_less_exact(&mut self, id: &FailureId, output: Option<&CrashCause>) {
         // That was no failure then.
         if id.cause().last().is_some_and(|part| part == UNREADABLE_KEY) {
             return;

@@ -33,7 +33,7 @@ pub(crate) fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
         properties,
         course: Course::default(),
     };
-    RunRecord::new(test, nemesis, String::new()).failures
+    RunRecord::new(test, String::new(), |_| nemesis.to_owned()).failures
 }
 
 const SHORT_READ: &str = "thread 'main' panicked at src/wal/mod.rs:10:5:\nshort read";
@@ -124,6 +124,35 @@ fn earlier_outage_does_not_excuse_an_unreadable_key() {
         is_known("progress-after-heal/no-error/kill", "", &now)
     };
     assert_eq!(["not-serving", UNREADABLE_KEY].map(is_excused), [true, false]);
+}
+
+#[test]
+fn id_that_only_campaigns_had_still_names_its_failure() {
+    let exits = "crash-recovery/broken-promise/the-node-exits/short-read";
+    let diverges = "crash-recovery/broken-promise/the-replicas-diverge";
+    let divergence = "members-agree/members-differ";
+    let lost = "crash-recovery/lost-write/read";
+    for (old, property, now, expected) in [
+        (exits, "crash-recovery", "no-crash/short-read", 0),
+        (exits, "crash-recovery", "no-crash/bad-index", 1),
+        (exits, "no-crash", "no-crash/short-read", 1),
+        (diverges, "crash-recovery", divergence, 0),
+        (lost, "crash-recovery", "linearizable/lost-write/read", 0),
+        (lost, "crash-recovery", "linearizable/stale-read/read", 1),
+        (lost, "linearizable", "linearizable/lost-write/read", 1),
+        ("members-agree/members-differ/update", "members-agree", divergence, 0),
+    ] {
+        let baseline = tally(&failing(old, None), &[], None);
+        let mut run = failing(now, None);
+        run.failures[0].property = property.to_owned();
+
+        let codes = [
+            tally(&run, &[], Some(&baseline)),
+            tally(&run, &[old], None),
+            tally(&run, &[&format!("{old}/pause")], None),
+        ];
+        assert_eq!(codes.map(|one| one.exit_code), [expected; 3], "{old} as {now}");
+    }
 }
 
 #[test]
