@@ -6,10 +6,10 @@ use std::process::Command;
 
 use tempfile::{TempDir, tempdir};
 use tribunal_harness::config::RunConfig;
-use tribunal_harness::config::resolve::ignored::FileKeys;
+use tribunal_harness::config::resolve::ignored::ignored_keys;
 use tribunal_history::{Manifest, Record as _};
 use tribunal_runner::Registry;
-use tribunal_world_process::{SystemFile, try_own_disks};
+use tribunal_world_process::{SystemFiles, try_own_disks};
 
 use crate::support::{program, skip};
 
@@ -156,6 +156,8 @@ fn templates_have_no_ignored_keys() {
 
 fn assert_template_is_silent(directory: &TempDir, flags: &str) {
     assert_warns(directory, &format!("init toy {flags}"), &[]);
-    let file = SystemFile::load(&directory.path().join("toy/store.toml")).expect(flags);
-    assert_eq!(FileKeys::load(&file).expect(flags).ignored(), [], "{flags}");
+    let file = SystemFiles::default()
+        .load(&directory.path().join("toy/store.toml"))
+        .expect(flags);
+    assert_eq!(ignored_keys(&file), [], "{flags}");
 }

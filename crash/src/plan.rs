@@ -42,7 +42,7 @@ impl CrashPlan {
             fails_power: tolerates(ToleranceAssumption::PowerFailures) || !is_cluster || requested.is_some(),
             // A search tests only what the store claims.
             fails_syncs: !is_cluster && (!spec.config.is_part_of_search || tolerates(ToleranceAssumption::DiskErrors)),
-            promises_failover: spec.system.promises_failover || spec.system.leadership == Leadership::Elected,
+            promises_failover: spec.system.promises_failover() || spec.system.leadership == Leadership::Elected,
             scale: (spec.time_limit.as_secs() / 30).clamp(1, SCALE_MAX) as usize,
         }
     }

@@ -178,7 +178,7 @@ async fn run_recovery(session: &ClusterSession<'_>, recovery: &RecoveryInput) ->
         nodes.wait_until_ready(&order.rest, session.patience).await?;
 
         // Without a comparison, only reads show what the other nodes have. Clients that follow the leader cannot ask them.
-        if session.executor.spec.system.routes_to_leader {
+        if session.executor.spec.system.routes_to_leader() {
             clients.truncate(1);
         }
         if !compare_replicas(session).await? {

@@ -5,6 +5,7 @@ use std::assert_matches;
 use std::fs;
 use std::process::Command;
 
+use inotify::{EventMask, Inotify, WatchMask};
 use tempfile::TempDir;
 use tribunal_history::{Record as _, Report};
 
@@ -143,6 +144,36 @@ fn every_command_reports_a_setup_error() {
     let crash_test = has_fuse.then_some(("crash-test --system store.toml --jobs 1", 4));
     for (command, code) in commands.into_iter().chain(crash_test) {
         assert_setup_error(command, ("PUT", "POST"), code, "check the method");
+    }
+}
+
+#[test]
+fn each_command_opens_the_system_file_once() {
+    let varied =
+        "options.size = { default = '1', values = ['1', '2'] }\nsearch.vary = ['size']\nname = 'toy-{option.size}'\n";
+    let run = format!("{RUN} --concurrency 1 --time-limit 1s --repeat 2");
+    for command in [
+        &run,
+        "search --system store.toml --list",
+        "campaign campaign.toml",
+        "doctor store.toml",
+    ] {
+        let Some(dir) = store(&[("", varied)]) else { return };
+        let campaign =
+            "[[runs]]\nsystem = ['store.toml', 'store.toml:size=2']\nnemesis = 'none'\ntime-limit = '1s'\nmin-ok = 1";
+        fs::write(dir.path().join("campaign.toml"), campaign).expect("written");
+
+        // The kernel merges equal events unless another one lies between them.
+        let mut watcher = Inotify::init().expect("a watcher");
+        let accesses = WatchMask::OPEN | WatchMask::CLOSE_NOWRITE;
+        let watched = watcher.watches().add(dir.path().join("store.toml"), accesses);
+        watched.expect("the file exists");
+        tribunal(dir.path(), 0, command);
+
+        let mut buffer = [0; 4096];
+        let events = watcher.read_events(&mut buffer).expect("some events");
+        let opens = events.filter(|event| event.mask.contains(EventMask::OPEN));
+        assert_eq!(opens.count(), 1, "{command}");
     }
 }
 

@@ -20,7 +20,7 @@ use nix::time::ClockId;
 use tribunal_history::{ClockEffect, Fault, NodeId, Select};
 use tribunal_nemesis::{Effect, Target as _};
 use tribunal_world::NoRecorder;
-use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, NetworkMode, System, SystemFile};
+use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, NetworkMode, System, SystemFiles};
 
 use crate::network::{as_ordinary_user, has_private_network};
 use crate::support::{program, skip};
@@ -58,11 +58,13 @@ impl Folder {
     }
 
     async fn start(&self, mode: NetworkMode, helper: &Path) -> Cluster {
-        let file = SystemFile::load(&self.0.path().join("store.toml")).expect("a system file");
+        let file = SystemFiles::default()
+            .load(&self.0.path().join("store.toml"))
+            .expect("a system file");
         let config = ClusterConfig {
             network: mode,
             trampoline: helper.to_owned(),
-            ..ClusterConfig::new(System::File(Arc::new(file)), 2, self.0.path().join("run"))
+            ..ClusterConfig::new(System::File(file), 2, self.0.path().join("run"))
         };
         let cluster = Cluster::start(config, Arc::new(NoRecorder)).await;
         cluster.expect("it starts")

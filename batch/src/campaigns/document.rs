@@ -5,7 +5,7 @@ use serde::Deserialize;
 use tribunal_world_process::system::file::Spanned;
 
 use crate::rediscover::file::BugTable;
-use tribunal_harness::config::accepted::AcceptedTable;
+use tribunal_world_process::system::file::tables::AcceptedTable;
 
 /// A campaign file describes many runs of Tribunal.
 #[derive(Deserialize, JsonSchema)]

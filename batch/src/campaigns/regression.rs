@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Manifest, Outcome, Record as _, RecordError, Report, output};
 use tribunal_reports::{plural, visible};
+use tribunal_world_process::SystemFiles;
 
 use super::file::{CampaignFile, FileError};
 use crate::batch::plan::sanitize_name;
@@ -87,6 +88,7 @@ pub struct Regression {
     flags: BTreeMap<String, String>,
     /// The system with its secrets, which `flags` lack.
     system: Option<String>,
+    system_files: SystemFiles,
     runs_dir: PathBuf,
 }
 
@@ -147,9 +149,10 @@ impl Regression {
                 .collect(),
             failure,
             is_crash_test: settings.crash_test,
-            has_status: test.spec.system.has_status,
+            has_status: test.spec.system.has_status(),
             flags,
             system: settings.system,
+            system_files: settings.system_files,
             runs_dir: settings.runs_dir,
         })
     }
@@ -177,6 +180,7 @@ impl Regression {
         let config = RunConfig {
             name: "regression".to_owned(),
             system: self.system.clone(),
+            system_files: self.system_files.clone(),
             runs_dir: self.runs_dir.clone(),
             fail_fast: self.fails_fast(),
             no_sensitivity: true,
@@ -328,6 +332,7 @@ mod tests {
             is_crash_test: false,
             flags: flags.map(|(flag, value)| (flag.to_owned(), value.to_owned())).into(),
             system: None,
+            system_files: SystemFiles::default(),
             runs_dir: PathBuf::new(),
         };
 

@@ -8,6 +8,7 @@ use clap::Args as _;
 use itertools::Itertools as _;
 use tribunal_history::campaign::CampaignCase;
 use tribunal_history::names::UnknownName;
+use tribunal_world_process::SystemFiles;
 
 use super::cases::Combination;
 use super::command::{self, OtherCommand};
@@ -70,9 +71,10 @@ pub(super) fn resolve(
     cases: &[CampaignCase],
 ) -> Result<Vec<ResolvedCase>, FileError> {
     check_flags(file)?;
+    let files = SystemFiles::default();
     let resolved = combinations.iter().zip(cases).map(|(combination, case)| {
-        resolve_case(&combination.words_without(None), &case.name)
-            .map_err(|error| file.source.error(&error_span(combination, &case.name), error))
+        resolve_case(&combination.words_without(None), &case.name, &files)
+            .map_err(|error| file.source.error(&error_span(combination, &case.name, &files), error))
     });
     resolved.collect()
 }
@@ -170,7 +172,7 @@ enum CaseError {
 }
 
 /// Checks the flags of a case.
-fn resolve_case(flags: &[String], name: &str) -> Result<ResolvedCase, CaseError> {
+fn resolve_case(flags: &[String], name: &str, files: &SystemFiles) -> Result<ResolvedCase, CaseError> {
     let command = OtherCommand::parse(flags).map_err(CaseError::Flags)?;
     let of_run = flags
         .iter()
@@ -178,6 +180,7 @@ fn resolve_case(flags: &[String], name: &str) -> Result<ResolvedCase, CaseError>
     let written = RunConfig::parse_words(of_run.cloned()).map_err(CaseError::Flags)?;
     let settings = RunConfig {
         name: name.to_owned(),
+        system_files: files.clone(),
         ..written
     };
     let test = settings
@@ -213,10 +216,10 @@ fn resolve_case(flags: &[String], name: &str) -> Result<ResolvedCase, CaseError>
 
 /// Returns the position of an error in the file: the value without
 /// which the other ones are valid, or else the whole table.
-fn error_span(combination: &Combination<'_>, name: &str) -> Range<usize> {
+fn error_span(combination: &Combination<'_>, name: &str, files: &SystemFiles) -> Range<usize> {
     let guilty = (0..combination.chosen.len())
         .rev()
-        .find(|index| resolve_case(&combination.words_without(Some(*index)), name).is_ok());
+        .find(|index| resolve_case(&combination.words_without(Some(*index)), name, files).is_ok());
     match guilty.and_then(|index| combination.chosen.get(index)) {
         Some((setting, value)) => setting.values[*value].1.clone(),
         None => combination.block.at.clone(),

@@ -65,8 +65,8 @@ impl CoverageRequirements {
         let workloads = base.workload.as_deref().unwrap_or(usual.clients.workload.name());
         let mut allowed = base.allow_untested.clone();
         allowed.extend((!usual.requested.has_volatile_disk).then_some(CoverageGap::PowerFailure));
-        let file = &usual.checks.extensions;
-        let unused_options = file.search.options.keys().filter(|name| !file.keys.uses_option(name));
+        let varied = usual.checks.extensions.search.options.keys();
+        let unused_options = varied.filter(|name| !usual.system.declares(|file| file.uses_option(name)));
         Self {
             faults,
             unused_options: unused_options.cloned().collect(),

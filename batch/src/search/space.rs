@@ -310,7 +310,7 @@ impl SearchSpace {
         kinds.retain(|kind| !(omits_members && changes_members(kind)));
 
         // These clients connect from Tribunal's own host, which no fault cuts off.
-        let has_own_sockets = usual.system.has_declared_client || usual.system.built_in_client.is_some();
+        let has_own_sockets = usual.system.has_declared_client() || usual.system.built_in_client.is_some();
         let omits_client_cuts = has_own_sockets && !is_narrowed && kinds.remove(&FaultKind::CutClients);
 
         let mut table = extensions.search.clone();
@@ -322,11 +322,7 @@ impl SearchSpace {
                 config.workload = Some((*name).clone());
                 config.consistency = Some(EVENTUAL.to_owned());
             });
-            let is_weak = usual
-                .system
-                .guarantees
-                .get(*name)
-                .is_some_and(|model| model == EVENTUAL);
+            let is_weak = usual.system.guarantee(name) == Some(EVENTUAL);
             base.consistency.is_none() && !is_weak && weaker.is_ok()
         };
         let usual_kinds = usual
@@ -383,7 +379,7 @@ impl SearchSpace {
             takes_etcd_flags: usual.system.takes_etcd_flags(),
             takes_catchup_entries,
             etcd_flags: etcd_flag_choices(base, takes_catchup_entries),
-            has_build: usual.system.has_build,
+            has_build: usual.system.declares(|file| file.build.is_some()),
             uses_etcd_api: usual.clients.factory.protocol() == Protocol::Etcd,
             knows_leader: usual.system.leadership != Leadership::Unknown,
             adapts_timing: is_adaptive && base.fault_timing.is_none() && !has_own_times,
@@ -522,7 +518,7 @@ impl SearchSpace {
                 base.nemesis.as_ref().is_none_or(|list| list == "all"),
                 "`--nemesis` is set",
             ),
-            (!usual.system.is_embedded, "an embedded engine has one client"),
+            (!usual.system.is_embedded(), "an embedded engine has one client"),
             // Such nodes may serve other users too.
             (
                 kinds.contains(&FaultKind::Kill),

@@ -11,12 +11,12 @@ use tribunal_nemesis::fault_name;
 use tribunal_nemesis::sequence::SequenceStep;
 
 use tribunal_harness::config::RunConfig;
-use tribunal_harness::config::nemesis::moves::MoveTable;
 use tribunal_harness::config::nemesis::tables::SequenceFile;
 use tribunal_harness::config::nemesis::trigger::Trigger;
 use tribunal_harness::config::spec::RunSpec;
 use tribunal_harness::output::RunError;
 use tribunal_nemesis::walk::is_walk;
+use tribunal_world_process::system::file::moves::MoveTable;
 
 pub(crate) const FILE: &str = "faults.toml";
 

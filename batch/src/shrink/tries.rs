@@ -122,7 +122,7 @@ impl<'a> Tries<'a> {
         self.is_interrupted = report.verdict.outcome == RunOutcome::Interrupted || self.runner.is_interrupted();
 
         let tried = RenderedTest::load(report, &dir)?;
-        if !has_recurred(&self.failure, &tried, self.test.spec.system.has_status) {
+        if !has_recurred(&self.failure, &tried, self.test.spec.system.has_status()) {
             self.overhead = began.elapsed().saturating_sub(time_limit).max(self.overhead / 2);
             return Ok(None);
         }

@@ -13,8 +13,8 @@ use tribunal_nemesis::walk::plan::Move;
 use tribunal_nemesis::walk::{self, is_walk};
 
 use super::tries::{FaultSource, Reproduction, Tries, split_steps_and_triggers};
-use tribunal_harness::config::nemesis::moves::MadeMoves;
 use tribunal_harness::support::counted;
+use tribunal_world_process::system::file::moves::MadeMoves;
 
 /// The numbers of moves that are tried alone.
 const WINDOWS: [usize; 2] = [3, 5];

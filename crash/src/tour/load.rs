@@ -48,7 +48,7 @@ impl ClientLoad {
         node: NodeId,
         seed: u64,
     ) {
-        let is_routed = session.executor.spec.system.routes_to_leader;
+        let is_routed = session.executor.spec.system.routes_to_leader();
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut last = Instant::now();
         let mut failures = 0;

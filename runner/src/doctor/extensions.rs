@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
@@ -25,13 +26,13 @@ const TIME_LIMIT: Duration = Duration::from_secs(2);
 /// Runs every workload that the file defines or adds a check to. Returns the number of problems, or `None` if it was
 /// interrupted.
 pub(super) fn check_custom_workloads(
-    file: &SystemFile,
+    file: &Arc<SystemFile>,
     op_timeout: Duration,
     runs_dir: &Path,
     interrupted: &AtomicBool,
     on_step: &dyn Fn(Status, &str),
 ) -> anyhow::Result<Option<u32>> {
-    let extensions = Extensions::load(file, &Registry::default())?;
+    let extensions = Extensions::new(file, &Registry::default())?;
     let built_in = file.functions().keys().copied();
     let extended = built_in.filter(|workload| !has_steps(*workload) || !extensions.is_empty_for(workload.name()));
     let extended = extended.map(|workload| workload.name());
@@ -39,6 +40,7 @@ pub(super) fn check_custom_workloads(
     for name in extensions.workload_names().chain(extended) {
         let settings = RunConfig {
             system: Some(file.path.display().to_string()),
+            system_files: Arc::clone(file).into(),
             workload: Some(name.to_owned()),
             op_timeout: Some(op_timeout),
             time_limit: Some(TIME_LIMIT),

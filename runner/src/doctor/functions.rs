@@ -26,7 +26,7 @@ pub(super) fn advice_for_client_kind(
     for_program: &'static str,
     for_declared: &'static str,
 ) -> &'static str {
-    match file.details().is_ok_and(|details| details.has_declared_client()) {
+    match file.client.is_declared() {
         true => for_declared,
         false => for_program,
     }
@@ -45,8 +45,7 @@ pub(super) fn allowed_staleness(file: &SystemFile, workload: Workload) -> Durati
         .guarantees
         .get(&workload)
         .is_some_and(|model| model != "linearizable");
-    let recovery = file.details().ok().and_then(|details| details.timeouts.recovery);
-    recovery.unwrap_or(DEFAULT_LIVENESS_BOUND) * u32::from(is_weaker || workload == Workload::Queue)
+    file.timeouts.recovery.unwrap_or(DEFAULT_LIVENESS_BOUND) * u32::from(is_weaker || workload == Workload::Queue)
 }
 
 pub(super) fn written_value(write: &Op) -> &Value {

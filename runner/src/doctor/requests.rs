@@ -14,7 +14,7 @@ use tribunal_harness::config::{Registry, RunConfig};
 /// Reports each request for which a run with the default settings would exit 3, and returns their number.
 pub(super) fn check_requested_coverage(file: &Arc<SystemFile>, on_step: &dyn Fn(Status, &str)) -> anyhow::Result<u32> {
     // No other request is known to be unmet before a run, and resolving one inspects the hosts again.
-    if !file.has_volatile_disk() {
+    if !file.has_volatile_disk {
         return Ok(0);
     }
     let backend = Backend::Process(System::File(Arc::clone(file)));

@@ -20,7 +20,7 @@ use tribunal_workload::definition::Protocol;
 use tribunal_workload::{Client as _, ClientIndex, Generator, MessageSettings, Messages, Settings, Worker, Workload};
 use tribunal_world_process::network::try_private_network;
 use tribunal_world_process::system::file::{ClientKind, Nodes, Route, SystemFile, SystemFileError, Timeouts};
-use tribunal_world_process::{Cluster, ClusterConfig, NetworkMode, ProcessWorld, System, ToolEnv};
+use tribunal_world_process::{Cluster, ClusterConfig, NetworkMode, ProcessWorld, System, SystemFiles, ToolEnv};
 
 use super::functions::{
     FailedRequest, advice_for_client_kind, allowed_staleness, check_functions, read_contains, stale_read_remedy,
@@ -80,10 +80,10 @@ pub struct Diagnosis {
 ///
 /// # Errors
 /// Returns the first mistake in the file, or an error if it has no workload to run.
-pub fn load_system(path: &Path) -> Result<SystemFile, SystemFileError> {
-    let file = SystemFile::load(path)?;
+pub fn load_system(path: &Path) -> Result<Arc<SystemFile>, SystemFileError> {
+    let file = SystemFiles::default().load(path)?;
     file.require_installed()?;
-    if Extensions::load(&file, &tribunal_harness::config::Registry::default())?
+    if Extensions::new(&file, &tribunal_harness::config::Registry::default())?
         .workload_names()
         .next()
         .is_none()
@@ -98,7 +98,11 @@ pub fn load_system(path: &Path) -> Result<SystemFile, SystemFileError> {
 /// # Errors
 /// Returns the first mistake in the file.
 pub fn validate_system(path: &Path) -> Result<(), SystemFileError> {
-    Extensions::load(&SystemFile::load(path)?, &tribunal_harness::config::Registry::default()).map(drop)
+    Extensions::new(
+        &*SystemFiles::default().load(path)?,
+        &tribunal_harness::config::Registry::default(),
+    )
+    .map(drop)
 }
 
 /// Starts the system and tests it step by step. `on_step` receives the result and the description of each step.
@@ -107,13 +111,12 @@ pub fn validate_system(path: &Path) -> Result<(), SystemFileError> {
 /// # Errors
 /// Returns an error if the system does not start or stop.
 pub fn check_system(
-    file: SystemFile,
+    file: Arc<SystemFile>,
     op_timeout: Duration,
     runs_dir: &Path,
     interrupted: &AtomicBool,
     on_step: &dyn Fn(Status, &str),
 ) -> anyhow::Result<Option<Diagnosis>> {
-    let file = Arc::new(file);
     // The requests of a declared client may contain a password.
     let on_step = &|status, text: &str| on_step(status, &file.hide_secrets(text));
     super::ssh::check_ssh_hosts(&System::File(file.clone()), on_step)?;
@@ -124,14 +127,14 @@ pub fn check_system(
         &jiff::Timestamp::now().strftime(STAMP).to_string(),
         0,
     )?;
-    let settings = file.details()?.api;
+    let settings = file.client.api.clone();
     let built_in = settings.map(|settings| Arc::new(BuiltInClient::new(settings.api, settings.options, None)));
     let diagnosis = block_on_until(interrupted, async {
         let began = Instant::now();
         let nodes = file.count().unwrap_or(3);
         let mut config = ClusterConfig::new(System::File(file.clone()), nodes, dir.path());
         // Only nodes that may be behind proxies get advice that depends on the private network.
-        let may_use_proxies = !config.system.is_running() && file.details()?.compose.is_none();
+        let may_use_proxies = !config.system.is_running() && file.compose.is_none();
         let private_network_error = may_use_proxies
             .then(|| try_private_network(&config.trampoline).err())
             .flatten();
@@ -162,9 +165,9 @@ pub fn check_system(
             cluster: &cluster,
             file: &file,
             within: op_timeout,
-            timeouts: file.details()?.timeouts,
+            timeouts: file.timeouts,
             on_step,
-            exclusions: Extensions::load(&file, &tribunal_harness::config::Registry::default())?
+            exclusions: Extensions::new(&file, &tribunal_harness::config::Registry::default())?
                 .nemesis
                 .exclusions,
             clients: 0,
@@ -176,7 +179,7 @@ pub fn check_system(
         let is_one_cluster = check.check_leader_agreement().await && check.check_status().await;
 
         // A built-in client is set up for one workload.
-        let only = file.details()?.api.map(|api| api.options.workload);
+        let only = file.client.api.as_ref().map(|api| api.options.workload.clone());
         for workload in file
             .functions()
             .keys()
@@ -321,7 +324,7 @@ impl SystemCheck<'_> {
 
     /// Checks that every node returns a status, if the file has one. Returns false if the nodes are not one cluster.
     async fn check_status(&mut self) -> bool {
-        if !self.file.details().is_ok_and(|details| details.has_status()) {
+        if self.file.status.is_none() {
             return true;
         }
 
@@ -356,7 +359,7 @@ impl SystemCheck<'_> {
 
     async fn ask_for_leader(&self) -> Result<NodeId, LeaderProblem> {
         // With etcd's API, the cluster itself reads the leader from the nodes' statuses.
-        if let ClientKind::Etcd(_) = self.file.client {
+        if let ClientKind::Etcd(_) = self.file.client.kind {
             let leader = self.cluster.target().leader().await;
             return leader.ok_or_else(|| LeaderProblem::NoLeader("no node leads".to_owned()));
         }
@@ -365,10 +368,7 @@ impl SystemCheck<'_> {
         for node in self.serving_nodes() {
             answers.push((node, self.cluster.ask_for_leader(self.file, node).await));
         }
-        let has_one_leader = self
-            .file
-            .details()
-            .is_ok_and(|details| details.promises_failover() || details.has_declared_client());
+        let has_one_leader = self.file.client.promises_failover || self.file.client.is_declared();
         agreed_leader(&answers, has_one_leader)
     }
 
@@ -380,14 +380,13 @@ impl SystemCheck<'_> {
 
     /// Sends the requests with which every test begins.
     async fn check_first_requests(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
-        let details = self.file.details()?;
         let on_step = self.on_step;
-        let extensions = Extensions::load(self.file, &tribunal_harness::config::Registry::default())?;
+        let extensions = Extensions::new(self.file, &tribunal_harness::config::Registry::default())?;
         let requests = FirstRequests {
             reads: tribunal_workload::definition::Workload::profile(&workload).reads,
             protocol: Protocol::Messages,
-            is_declared: details.has_declared_client(),
-            is_routed: details.route == Route::Leader,
+            is_declared: self.file.client.is_declared(),
+            is_routed: self.file.client.route == Route::Leader,
             starts_empty: matches!(self.file.nodes, Nodes::Started(_)),
             has_own_model: extensions.model(workload.name()).is_some(),
             timeout: self.timeouts.start,
@@ -443,7 +442,7 @@ impl SystemCheck<'_> {
 
     async fn check_workload(&mut self, workload: Workload) {
         let nodes = self.serving_nodes();
-        if let ClientKind::Etcd(_) = self.file.client {
+        if let ClientKind::Etcd(_) = self.file.client.kind {
             self.report_result(
                 Ok(()),
                 &format!("{workload}: etcd's API, which `tribunal run` tries itself"),
@@ -593,7 +592,7 @@ impl SystemCheck<'_> {
         () = crashed => bail!("a node has crashed"),
         }
 
-        let is_routed = self.file.details()?.route == Route::Leader;
+        let is_routed = self.file.client.route == Route::Leader;
         for node in nodes {
             // A routed client does not stay at its own node.
             let server = if is_routed {

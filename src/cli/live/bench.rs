@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use tribunal_runner::bench::{Benchmark, Comparison, Cost, Operation};
-use tribunal_world_process::System;
+use tribunal_world_process::{System, SystemFiles};
 
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
@@ -48,10 +48,11 @@ pub(crate) struct BenchArgs {
 
 /// Runs `tribunal bench`.
 pub(crate) fn run(args: BenchArgs) -> CommandResult {
-    let first = System::parse(&args.system, "real", &[]).map_err(usage_error)?;
+    let files = SystemFiles::default();
+    let first = System::parse(&args.system, "real", &[], &files).map_err(usage_error)?;
     let second = args.vs.map(|name| match name.contains('/') && !name.contains(':') {
-        true => first.other_version(&name),
-        false => System::parse(&name, "real", &[]),
+        true => first.other_version(&name, &files),
+        false => System::parse(&name, "real", &[], &files),
     });
     let nodes = args.nodes.unwrap_or(first.default_size());
     let mut benchmark = Benchmark::new(vec![first]);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use tribunal_harness::config::resolve::ignored::FileKeys;
+use tribunal_harness::config::resolve::ignored::ignored_keys;
 use tribunal_harness::config::settings::secrets::redact_argument;
 use tribunal_harness::support::program::program;
 use tribunal_harness::verdict::outcome::exit_code;
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
     };
     reject_system_name(path).map_err(usage_error)?;
     let file = load_system(path).map_err(usage_error)?;
-    ignored::warn(&FileKeys::load(&file).map_err(usage_error)?.ignored());
+    ignored::warn(&ignored_keys(&file));
     let print = |status, text: &str| match status {
         Status::Ok => answer!("ok     {text}"),
         Status::Wrong => answer!("wrong  {text}"),
@@ -62,7 +62,7 @@ pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
     let interrupted = interrupt::install_flag()?;
     let op_timeout = args
         .op_timeout
-        .or(file.details().map_err(usage_error)?.timeouts.operation);
+        .or(file.timeouts.operation);
     let op_timeout = op_timeout.unwrap_or(tribunal_harness::config::RunConfig::DEFAULT_OP_TIMEOUT);
     let is_single = file.count() == Some(1);
     let Some(diagnosis) = check_system(file, op_timeout, &args.runs_dir, &interrupted, &print)? else {

@@ -11,7 +11,7 @@ use tribunal_history::Property;
 use tribunal_reports::shell_word;
 use tribunal_runner::quorum::Quorum;
 use tribunal_store::defect::Defect;
-use tribunal_world_process::System;
+use tribunal_world_process::{System, SystemFiles};
 
 use crate::cli::console::report_args::{ReportArgs, duration_argument};
 use crate::cli::exit::{CommandResult, usage_error};
@@ -57,7 +57,7 @@ pub(crate) fn run(args: &QuorumArgs) -> CommandResult {
     for name in &args.defect {
         name.parse::<Defect>().map_err(usage_error)?;
     }
-    let system = System::parse(&args.system, "volatile", &args.defect).map_err(usage_error)?;
+    let system = System::parse(&args.system, "volatile", &args.defect, &SystemFiles::default()).map_err(usage_error)?;
     let (first, last) = match (&args.nodes, Quorum::usual_size(&system)) {
         (Some(sizes), _) => (sizes.first, sizes.last),
         (None, Some(size)) => (size.into(), size.into()),

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tribunal_history::{Direction, Fault, LinkEffect, NodeId, Select};
 use tribunal_nemesis::{Effect, Target as _};
 use tribunal_world::NoRecorder;
-use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, NetworkMode, System, SystemFile};
+use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, NetworkMode, System, SystemFiles};
 
 use super::has_private_network;
 use crate::support::program;
@@ -83,7 +83,7 @@ impl Probes {
         let path = directory.path().join("store.toml");
         std::fs::write(&path, text).expect("written");
         std::fs::write(directory.path().join("probe.py"), include_str!("probe.py")).expect("written");
-        let system = System::File(Arc::new(SystemFile::load(&path).expect("a system file")));
+        let system = System::File(SystemFiles::default().load(&path).expect("a system file"));
         let config = ClusterConfig {
             network: mode,
             trampoline: program().into(),

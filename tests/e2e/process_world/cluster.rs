@@ -160,7 +160,7 @@ async fn rejects_empty_cluster() {
 
 /// Returns the installed etcd, or none after printing why; panics if etcd is required.
 fn etcd() -> Option<System> {
-    System::parse("etcd", "volatile", &[])
+    System::parse("etcd", "volatile", &[], &Default::default())
         .map_err(crate::support::skip)
         .ok()
 }

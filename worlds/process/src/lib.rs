@@ -40,5 +40,5 @@ pub use support::error::WorldError;
 pub use support::harness::{Harness, LOG_FILE, StartStep};
 pub use support::supervisor;
 pub use support::{addresses, children, embedded, env, error, helper};
-pub use system::{Builtin, DiskMode, Etcd, Snapshots, System, SystemFile, sha256_file};
+pub use system::{Builtin, DiskMode, Etcd, Snapshots, System, SystemFile, SystemFiles, sha256_file};
 pub use tribunal_disk as disk;

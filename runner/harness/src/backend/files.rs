@@ -18,7 +18,6 @@ use crate::checks::observations::Observations;
 use crate::checks::retries;
 use crate::checks::run::FinishedRun;
 use crate::config::RunConfig;
-use crate::config::nemesis::moves::MadeMoves;
 use crate::config::spec::RunSpec;
 use crate::execution::recorder::Recorder;
 use crate::execution::{Progress, Stage};
@@ -26,6 +25,7 @@ use crate::output::ClusterTraces;
 use crate::output::run_dir::RunDir;
 use crate::output::{RealNodes, RunError, Sources, evidence};
 use crate::verdict::outcome::ExitPolicy;
+use tribunal_world_process::system::file::moves::MadeMoves;
 
 /// Creates the run directory, and saves the settings and the schedule before anything is started.
 pub fn create_run_dir(test: &Test) -> Result<(RunDir, Schedule, PendingDigests), RunError> {
@@ -49,7 +49,7 @@ pub fn create_run_dir(test: &Test) -> Result<(RunDir, Schedule, PendingDigests),
             .find_map(|flag| spec.record.flags.get(*flag).cloned())
             .unwrap_or_default(),
         system_version: spec.system.title.clone(),
-        system_sha256: None,
+        system_sha256: spec.system.file.as_ref().map(|file| file.sha256()),
         host: format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
     };
     let path = dir.path().join("run.json");
@@ -93,7 +93,8 @@ impl PendingDigests {
             manifest.tribunal_sha256 = sha256_file(&own).unwrap_or_default();
             manifest.system_sha256 = match system {
                 Some(system) if system == own => Some(manifest.tribunal_sha256.clone()),
-                system => system.and_then(|system| sha256_file(&system).ok()),
+                Some(system) => sha256_file(&system).ok(),
+                None => manifest.system_sha256,
             };
             manifest.save(&file)
         };

@@ -31,9 +31,9 @@ pub fn fingerprint<'a>(backends: impl IntoIterator<Item = &'a Backend>) -> Strin
     let mut described = BTreeSet::new();
     for backend in backends {
         match backend {
-            Backend::Process(system @ System::File(file)) => {
+            Backend::Process(System::File(file)) => {
                 if described.insert(&file.path) {
-                    files.insert(system.program().to_owned());
+                    parts.insert(file.sha256());
                     files.extend(referenced_files(file));
                     files.extend(source_files(&file.folder));
                 }
@@ -69,9 +69,9 @@ fn has_extension(path: &Path, list: &str) -> bool {
 
 /// Returns the scripts, configuration files and programs whose paths appear in a system file.
 fn referenced_files(file: &SystemFile) -> Vec<PathBuf> {
-    // If the file has become unreadable, its own digest shows that.
-    let text = SystemFile::text(&file.path).unwrap_or_default();
-    let words = text.split(|c: char| !c.is_alphanumeric() && !"/._-+".contains(c));
+    let words = file
+        .text()
+        .split(|c: char| !c.is_alphanumeric() && !"/._-+".contains(c));
     let search_path = std::env::var_os("PATH").unwrap_or_default();
     let directories = Vec::from_iter(
         [file.folder.clone()]
@@ -90,7 +90,7 @@ fn referenced_files(file: &SystemFile) -> Vec<PathBuf> {
     BTreeSet::from_iter(words)
         .into_iter()
         .filter_map(find)
-        .filter(is_input)
+        .filter(|path| is_input(path) && *path != file.absolute_path())
         .collect()
 }
 
@@ -129,8 +129,10 @@ mod tests {
             let path = dir.path().join(name);
             std::fs::create_dir_all(path.parent().expect("a parent")).expect("created");
             std::fs::write(path, text).expect("written");
-            let file = SystemFile::load(&dir.path().join("store.toml")).expect("valid");
-            fingerprint([&Backend::Process(System::File(file.into()))])
+            let file = tribunal_world_process::SystemFiles::default()
+                .load(&dir.path().join("store.toml"))
+                .expect("valid");
+            fingerprint([&Backend::Process(System::File(file))])
         };
 
         let system = "client.api = 'etcd'\nnode.command = 'server.py --config=server.conf state.log'\n";

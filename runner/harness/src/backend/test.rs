@@ -118,9 +118,11 @@ impl Test {
 
     /// Returns what each report of this test draws on.
     pub(crate) fn report_sources(&self) -> Sources<'_> {
+        let file = self.backend.system_file();
+        let compose = file.and_then(|file| file.compose.as_ref());
         Sources {
-            file: self.backend.system_file(),
-            node_names: &self.spec.system.node_names,
+            file,
+            node_names: compose.map_or(&[][..], |compose| &compose.services),
             real_nodes: None,
             cluster: None,
         }

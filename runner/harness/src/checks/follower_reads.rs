@@ -29,10 +29,10 @@ impl FollowerReads {
     /// Returns the coverage of the followers. A run whose ordinary clients read from every node has no gap without these reads.
     pub(super) fn property(&self, spec: &RunSpec) -> Option<Assessed> {
         let nodes = u32::from(spec.cluster.nodes);
-        let misses_nodes = nodes > 1 && (spec.system.routes_to_leader || spec.clients.count < nodes);
+        let misses_nodes = nodes > 1 && (spec.system.routes_to_leader() || spec.clients.count < nodes);
         let reason = if !spec.system.takes_extra_clients || !misses_nodes && self.sent == 0 {
             return None;
-        } else if spec.system.has_stale_followers {
+        } else if spec.system.has_stale_followers() {
             "the system file declares them stale by design, so they were not checked"
         } else if spec.clients.reads_followers {
             "no follower took a request after a write"
@@ -57,13 +57,15 @@ impl FollowerReads {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::resolved;
+    use crate::fixtures::{resolved, system_file};
 
     fn property(flags: &[&str], is_routed: bool, is_stale: bool, sent: u64) -> Option<Assessed> {
+        let route = if is_routed { "leader" } else { "node" };
+        let keys =
+            format!("leader = 'leader'\n[client]\ncommand = 'client'\nroute = '{route}'\nstale_followers = {is_stale}");
         let spec = resolved(flags, |machine| {
             machine.system.takes_extra_clients = true;
-            machine.system.routes_to_leader = is_routed;
-            machine.system.has_stale_followers = is_stale;
+            machine.system.file = Some(system_file(&keys));
         });
         let spec = spec.expect("valid flags");
         let sent = if spec.clients.reads_followers { sent } else { 0 };

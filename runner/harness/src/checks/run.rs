@@ -141,7 +141,7 @@ impl<'a> LiveRun<'a> {
         let outages = self.checked.activity.outages.until(self.run.seen.clients_stopped);
         let pauses_for_upgrades = spec.has_walk() && spec.config.max_outage.is_none();
         properties.extend(outages.longest_outage(self.faults, has_partial_partitions, pauses_for_upgrades));
-        if spec.system.has_configured_client {
+        if spec.system.has_configured_client() {
             properties.push(observations::client_protocol_property(seen));
         }
         properties.push(observations::harness_property(seen, load));
@@ -172,7 +172,7 @@ impl<'a> LiveRun<'a> {
 
         let bypassed = &checked.activity.bypassed;
         let bypassed =
-            (spec.system.has_configured_client && !bypassed.is_empty()).then(|| FollowerProbeResult::Bypassed {
+            (spec.system.has_configured_client() && !bypassed.is_empty()).then(|| FollowerProbeResult::Bypassed {
                 nodes: bypassed.iter().copied().collect(),
             });
         let probe = self.run.seen.followers.as_ref().or(bypassed.as_ref());

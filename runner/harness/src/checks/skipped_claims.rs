@@ -42,7 +42,11 @@ pub(super) fn unused_property(spec: &RunSpec, faults: &[FaultSummary]) -> Option
     };
     let claims = |group: &str| spec.faults_claimed_for_walk().iter().any(|kind| kind.group() == group);
     let declared = [
-        ("membership", spec.system.has_membership_table, "`[membership]`"),
+        (
+            "membership",
+            spec.system.declares(|file| file.has_membership()),
+            "`[membership]`",
+        ),
         ("clock", claims("clock"), "the claim about clocks"),
         (
             "folder",
@@ -68,14 +72,19 @@ mod tests {
 
     use super::*;
     use crate::config::extensions::Extensions;
-    use crate::fixtures::resolved_with;
+    use crate::fixtures::{resolved_with, system_file};
     use crate::verdict::untested::describe_untested;
 
     #[test]
     fn declared_table_that_no_fault_has_used_is_named() {
         let spec = |has_table| {
+            let table = if has_table {
+                "membership = { add = 'add', remove = 'remove' }"
+            } else {
+                ""
+            };
             let spec = resolved_with(Extensions::default(), &[], |machine| {
-                machine.system.has_membership_table = has_table
+                machine.system.file = Some(system_file(table));
             });
             spec.expect("valid flags")
         };

@@ -2,28 +2,11 @@
 
 use std::ops::Range;
 
-use schemars::JsonSchema;
-use serde::Deserialize;
 use tribunal_history::campaign::Accepted;
-use tribunal_world_process::system::file::Spanned;
-
-use super::extensions::SpannedError;
+use tribunal_world_process::system::file::tables::AcceptedTable;
+use tribunal_world_process::system::file::{Spanned, SpannedError};
 
 use super::settings::secrets::redact_value;
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct AcceptedTable {
-    /// The ID of the failure in the report, or its beginning up to a slash, such as `"linearizable/stale-read"`.
-    pub failure: Spanned<String>,
-    /// The system on which the failure is accepted: its name, or the path of its system file. Default: any system.
-    pub system: Option<Spanned<String>>,
-    /// Why the failure is accepted. Reports show this text.
-    pub reason: Spanned<String>,
-    /// The last day on which the failure is accepted, such as `2027-03-31`.
-    #[schemars(with = "String", title = "date")]
-    pub until: Spanned<toml::Value>,
-}
 
 pub fn parse_accepted_table(table: AcceptedTable) -> Result<Accepted, SpannedError> {
     let text = |value: Spanned<String>| require_non_empty(value.get_ref(), value.span());

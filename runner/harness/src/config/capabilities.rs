@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use tribunal_history::{FaultKind, Schedule};
 use tribunal_workload::Mix;
 use tribunal_workload::definition::Protocol;
-use tribunal_world_process::system::file::{StatusChecks, Timeouts};
+use tribunal_world_process::system::file::{Route, StatusChecks, SystemFile, Timeouts};
 use tribunal_world_process::{NetworkMode, System};
 
 use crate::config::client::ClientChoice;
@@ -166,70 +166,36 @@ impl Default for Defaults {
 pub struct SystemTraits {
     /// The name and the version.
     pub title: String,
-    /// The program, or the file that describes the system.
+    /// The program of the nodes, unless a file describes the system.
     pub program: Option<PathBuf>,
+    /// The file that describes the system.
+    pub file: Option<Arc<SystemFile>>,
     /// The protocol of the system's own client.
     pub protocol: Protocol,
-    /// True if a system file names the client. It then lists its functions, and may break the client protocol.
-    pub has_configured_client: bool,
-    /// True if the system file declares that client, which then needs no process.
-    pub has_declared_client: bool,
-    /// True if that client's compare-and-set needs the version from an earlier read.
-    pub has_versions: bool,
-    /// The time within which a started system must serve its first requests.
-    pub start_timeout: Duration,
     /// The client, if it is a built-in one that uses messages.
     pub built_in_client: Option<ClientChoice>,
-    /// The names that n1, n2 and so on have outside of Tribunal, if any.
-    pub node_names: Vec<String>,
-    /// The functions that such a client supports for each built-in workload.
+    /// The functions that the system's own client supports for each built-in workload.
     pub functions: BTreeMap<String, BTreeSet<String>>,
     /// The keys of transactions, if all clients of the run move to new ones together.
     pub key_rotation: Option<tribunal_workload::KeyRotation>,
     /// The factor by which a slow link makes operations take longer than usual.
     pub slowdown: u32,
-    /// The consistency model that the system guarantees for a workload, if it is not the strongest.
-    pub guarantees: BTreeMap<String, String>,
-    /// The share of the operations that read, if it is not that of the workload.
-    pub read_share: Option<f64>,
     pub leadership: Leadership,
-    /// True if clients move to the leader, so that the other nodes serve nothing.
-    pub routes_to_leader: bool,
-    /// True if the system file declares that the followers serve stale reads.
-    pub has_stale_followers: bool,
-    /// True if the system file promises that any majority elects a leader.
-    pub promises_failover: bool,
     /// What the system promises about each acknowledged write.
     pub quorum: Option<QuorumPromise>,
-    /// The number of voters that hold each key, unless all do.
-    pub replicas: Option<usize>,
     /// True for a cluster of processes.
     pub can_probe_quorum: bool,
-    /// True if the client opens the data itself, so that there can be only one.
-    pub is_embedded: bool,
     /// True for the bundled store, and for etcd since 3.6.
     pub takes_catchup_entries: bool,
-    /// The size to which a client program's values are padded.
-    pub value_bytes: Option<u32>,
-    /// The network that the system file asks for.
-    pub network: Option<NetworkMode>,
-    /// True if the system file has `status`.
-    pub has_status: bool,
-    /// True if the system file has commands that change the members.
-    pub has_membership_table: bool,
-    /// True if it has those, and a further node needs no container or host of its own.
+    /// True if the system file has `[membership]`, and a further node needs no container or host of its own.
     pub can_add_nodes: bool,
     /// The checks that the statuses of the nodes must pass. A simulation has an auditor instead.
     pub status_checks: StatusChecks,
-    /// True if the system file has `holds`.
-    pub can_dump_replicas: bool,
     pub replica_comparison: ReplicaComparison,
     /// The disk that the nodes have unless they use Tribunal's file system.
     pub disk: DiskModel,
     /// True if the nodes were not started for this run, and so may hold the keys of another one.
     pub may_hold_old_data: bool,
-    /// True if a command builds the system before each run.
-    pub has_build: bool,
     /// True if a run can add clients of its own to those that the user has asked for.
     pub takes_extra_clients: bool,
     /// True if it promises progress on slow links without a system file that says so.
@@ -254,38 +220,21 @@ impl SystemTraits {
         Self {
             title,
             program: None,
+            file: None,
             protocol: Protocol::Etcd,
-            has_configured_client: false,
-            has_declared_client: false,
-            has_versions: false,
-            start_timeout: Timeouts::default().start,
             built_in_client: None,
-            node_names: Vec::new(),
             functions: BTreeMap::new(),
             key_rotation: None,
             slowdown: 1,
-            guarantees: BTreeMap::new(),
-            read_share: None,
             leadership: Leadership::Elected,
-            routes_to_leader: false,
-            has_stale_followers: false,
-            promises_failover: false,
             quorum: None,
-            replicas: None,
             can_probe_quorum: false,
-            is_embedded: false,
             takes_catchup_entries: false,
-            value_bytes: None,
-            network: None,
-            has_status: false,
-            has_membership_table: false,
             can_add_nodes: false,
             status_checks: StatusChecks::NONE,
-            can_dump_replicas: false,
             replica_comparison: ReplicaComparison::Continuous,
             disk: DiskModel::Real,
             may_hold_old_data: false,
-            has_build: false,
             takes_extra_clients: false,
             promises_progress_on_slow_links: false,
             promises_progress_under_partial_partitions: false,
@@ -306,15 +255,92 @@ impl SystemTraits {
             .collect();
         self.protocol = Protocol::Messages;
         self.replica_comparison = ReplicaComparison::Never;
-        // It runs in this process, and keeps each run's data under a new name.
-        self.has_configured_client = false;
+        // It keeps each run's data under a new name.
         self.may_hold_old_data = false;
         self.built_in_client = Some(client);
     }
 
     /// Returns true if the nodes are real processes of etcd or the bundled store.
     pub fn takes_etcd_flags(&self) -> bool {
-        !self.has_configured_client && self.built_in_client.is_none() && !self.has_virtual_time
+        self.file.is_none() && self.built_in_client.is_none() && !self.has_virtual_time
+    }
+}
+
+/// What the system file declares. A system without one has the defaults.
+impl SystemTraits {
+    /// Returns true if the system has a file, and that meets a condition.
+    pub fn declares(&self, condition: impl FnOnce(&SystemFile) -> bool) -> bool {
+        self.file.as_deref().is_some_and(condition)
+    }
+
+    /// Returns true if the file supplies the client. It then lists its functions, and may break the client protocol.
+    pub fn has_configured_client(&self) -> bool {
+        self.declares(|file| file.client.api.is_none())
+    }
+
+    /// Returns true if the file declares the client's requests, so that a client needs no process.
+    pub fn has_declared_client(&self) -> bool {
+        self.declares(|file| file.client.is_declared())
+    }
+
+    /// Returns true if compare-and-set needs the version from an earlier read.
+    pub fn has_versions(&self) -> bool {
+        self.declares(|file| file.client.has_versions())
+    }
+
+    /// Returns true if clients move to the leader, so that the other nodes serve nothing.
+    pub fn routes_to_leader(&self) -> bool {
+        self.declares(|file| file.client.route == Route::Leader)
+    }
+
+    pub fn has_stale_followers(&self) -> bool {
+        self.declares(|file| file.client.has_stale_followers)
+    }
+
+    pub fn promises_failover(&self) -> bool {
+        self.declares(|file| file.client.promises_failover)
+    }
+
+    /// Returns true if the client opens the data itself, so that there can be only one.
+    pub fn is_embedded(&self) -> bool {
+        self.declares(|file| file.is_embedded)
+    }
+
+    pub fn has_status(&self) -> bool {
+        self.declares(|file| file.status.is_some())
+    }
+
+    pub fn can_dump_replicas(&self) -> bool {
+        self.declares(|file| file.holds.is_some())
+    }
+
+    /// Returns the time within which a started system must serve its first requests.
+    pub fn start_timeout(&self) -> Duration {
+        self.file
+            .as_ref()
+            .map_or_else(Timeouts::default, |file| file.timeouts)
+            .start
+    }
+
+    /// Returns the consistency model that the system guarantees for a workload, if it is not the strongest.
+    pub fn guarantee(&self, workload: &str) -> Option<&str> {
+        let mut guarantees = self.file.as_ref()?.guarantees.iter();
+        guarantees.find_map(|(named, model)| (named.name() == workload).then_some(model.as_str()))
+    }
+
+    /// Returns the share of the operations that read, if it is not that of the workload.
+    pub fn read_share(&self) -> Option<f64> {
+        self.file.as_ref()?.client.read_share
+    }
+
+    /// Returns the size to which a client program's values are padded.
+    pub fn value_bytes(&self) -> Option<u32> {
+        self.file.as_ref()?.client.value_bytes
+    }
+
+    /// Returns the number of voters that hold each key, unless all do.
+    pub fn replicas(&self) -> Option<usize> {
+        self.file.as_ref()?.quorum.as_ref()?.replicas()
     }
 }
 

@@ -9,19 +9,9 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 use tribunal_world_process::system::file::Document as SystemDocument;
 
-use crate::config::{extensions, nemesis, search_table};
-
 /// Returns the schema of a system file.
 pub fn system() -> Value {
     let mut schema = derive_inline_schema::<SystemDocument>();
-    // The runner parses these parts of the file.
-    for mut part in [
-        derive_inline_schema::<extensions::Document>(),
-        derive_inline_schema::<nemesis::tables::Document>(),
-        derive_inline_schema::<search_table::Document>(),
-    ] {
-        properties_mut(&mut schema).append(properties_mut(&mut part));
-    }
     schema["title"] = json!("Tribunal system file");
     schema
 }

@@ -1,17 +1,15 @@
 //! The table `[search]` of a system file: what a search may vary, and which faults the system claims to tolerate.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tribunal_history::FaultKind;
 use tribunal_history::campaign::Accepted;
 use tribunal_history::names::UnknownName;
-use tribunal_world_process::system::file::{Spanned, SystemFileError};
+use tribunal_world_process::system::file::SpannedError;
+use tribunal_world_process::system::file::tables::{TestTables, ToleratesTable};
 
-use crate::config::accepted::{AcceptedTable, parse_accepted_table};
-use crate::config::nemesis::tables::parse;
+use crate::config::accepted::parse_accepted_table;
 
 /// A kind of fault that some correct stores do not claim to tolerate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -53,78 +51,17 @@ impl ToleranceAssumption {
     }
 }
 
-/// The keys of a system file that this module reads.
-#[derive(Deserialize, JsonSchema)]
-pub(crate) struct Document {
-    #[serde(default)]
-    search: WrittenTable,
-    #[serde(default)]
-    #[schemars(skip)]
-    options: BTreeMap<String, toml::Value>,
-}
-
-/// What `tribunal search` and `tribunal crash-test` may do with this system.
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct WrittenTable {
-    /// The options that the search varies. Each must list its `values`, and the system must be correct with all of
-    /// them. Default: none.
-    #[serde(default)]
-    vary: Vec<Spanned<String>>,
-    /// The numbers of nodes that the search tries. Default: the number in the file.
-    #[serde(default)]
-    nodes: Vec<Spanned<u16>>,
-    /// The names of `[fault.NAME]` tables that perform maintenance, such as a compaction. The search runs them beside
-    /// other faults. Default: none.
-    #[serde(default)]
-    maintenance: Vec<Spanned<String>>,
-    #[serde(default)]
-    tolerates: ToleratesTable,
-    /// A known failure that does not fail the search until a given date.
-    #[serde(default)]
-    accepted: Vec<AcceptedTable>,
-}
-
-/// The faults that the system claims to tolerate. Searches and walks leave out the others, unless `--nemesis` or
-/// `--disk` names them.
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct ToleratesTable {
-    /// Kills that lose unsynced writes. Default: true.
-    power_failures: Option<bool>,
-    /// Flipped bits in the files that `damage` names, on a minority of the nodes. Default: true.
-    corruption: Option<bool>,
-    /// Failed reads, writes and syncs, and a full disk. Default: false.
-    disk_errors: Option<bool>,
-    /// The loss of synced data, or of whole files, on a minority of the nodes. A walk then empties the disk of one node.
-    /// Default: false.
-    data_loss: Option<bool>,
-    /// Clocks that drift or jump. Default: false.
-    clock_faults: Option<bool>,
-    /// Jumps of the wall clock alone. Default: the same as `clock_faults`.
-    wall_jumps: Option<bool>,
-    /// Member changes during faults. A walk then goes on during a change, its commands reach a leader that is cut off, a removed
-    /// node keeps running for two seconds, and a new one is killed once. Default: false.
-    member_changes: Option<bool>,
-    /// Progress while all links have little bandwidth, as `--bandwidth` checks it. Default: false.
-    slow_links: Option<bool>,
-    /// Progress while a majority is connected, as `--partial-partitions` checks it. Default: false.
-    partial_partitions: Option<bool>,
-}
-
-impl ToleratesTable {
-    fn claimed_faults(&self) -> Vec<FaultKind> {
-        let claims = [
-            (FaultKind::ClockDrift, self.clock_faults),
-            (FaultKind::ClockJump, self.clock_faults),
-            (FaultKind::WallJump, self.wall_jumps.or(self.clock_faults)),
-            (FaultKind::SyncError, self.disk_errors),
-            (FaultKind::WriteError, self.disk_errors),
-            (FaultKind::DiskFull, self.disk_errors),
-        ];
-        let claimed = claims.into_iter().filter(|(_, claim)| *claim == Some(true));
-        claimed.map(|(kind, _)| kind).collect()
-    }
+fn claimed_faults(tolerates: &ToleratesTable) -> Vec<FaultKind> {
+    let claims = [
+        (FaultKind::ClockDrift, tolerates.clock_faults),
+        (FaultKind::ClockJump, tolerates.clock_faults),
+        (FaultKind::WallJump, tolerates.wall_jumps.or(tolerates.clock_faults)),
+        (FaultKind::SyncError, tolerates.disk_errors),
+        (FaultKind::WriteError, tolerates.disk_errors),
+        (FaultKind::DiskFull, tolerates.disk_errors),
+    ];
+    let claimed = claims.into_iter().filter(|(_, claim)| *claim == Some(true));
+    claimed.map(|(kind, _)| kind).collect()
 }
 
 /// The checked table. The default describes a system that tolerates every fair fault.
@@ -145,85 +82,76 @@ pub struct SearchTable {
 }
 
 impl SearchTable {
-    /// Parses the table in the text of a system file that has the `custom` faults.
-    pub(crate) fn parse(path: &Path, text: &str, custom: &[&str]) -> Result<Self, SystemFileError> {
-        parse(path, text, |Document { search, options }| {
-            let mut table = Self::default();
-            for name in &search.vary {
-                let unknown = || UnknownName::new("option", name.get_ref(), options.keys()).to_string();
-                let option = options.get(name.get_ref()).ok_or_else(|| (name.span(), unknown()))?;
-                let example = "{ default = \"1000\", values = [\"1000\", \"10\"] }";
-                let fixed = || format!("this option has no other values; list them, as in {example}");
-                let values = non_default_values(option).ok_or_else(|| (name.span(), fixed()))?;
-                table.options.insert(name.get_ref().clone(), values);
+    /// Checks the table of a system file that has the `custom` faults.
+    pub(crate) fn new(tables: &TestTables, custom: &[&str]) -> Result<Self, SpannedError> {
+        let search = &tables.search;
+        let options = &tables.other_values;
+        let mut table = Self::default();
+        for name in &search.vary {
+            let unknown = || UnknownName::new("option", name.get_ref(), options.keys()).to_string();
+            let option = options.get(name.get_ref()).ok_or_else(|| (name.span(), unknown()))?;
+            let example = "{ default = \"1000\", values = [\"1000\", \"10\"] }";
+            let fixed = || format!("this option has no other values; list them, as in {example}");
+            let values = Some(option.clone()).filter(|values| !values.is_empty());
+            let values = values.ok_or_else(|| (name.span(), fixed()))?;
+            table.options.insert(name.get_ref().clone(), values);
+        }
+        for nodes in &search.nodes {
+            let checked = crate::config::settings::values::nodes(&nodes.get_ref().to_string());
+            table.nodes.push(checked.map_err(|error| (nodes.span(), error))?);
+        }
+        for name in &search.maintenance {
+            if !custom.contains(&name.get_ref().as_str()) {
+                let message = format!("define it in a table [fault.{}] with a `start` command", name.get_ref());
+                return Err((name.span(), message));
             }
-            for nodes in &search.nodes {
-                let checked = crate::config::settings::values::nodes(&nodes.get_ref().to_string());
-                table.nodes.push(checked.map_err(|error| (nodes.span(), error))?);
-            }
-            for name in &search.maintenance {
-                if !custom.contains(&name.get_ref().as_str()) {
-                    let message = format!("define it in a table [fault.{}] with a `start` command", name.get_ref());
-                    return Err((name.span(), message));
-                }
-                table.maintenance.push(name.get_ref().clone());
-            }
-            let tolerates = search.tolerates;
-            table.tolerates_slow_links = tolerates.slow_links.unwrap_or(false);
-            table.tolerates_partial_partitions = tolerates.partial_partitions.unwrap_or(false);
-            table.tolerates_member_changes = tolerates.member_changes.unwrap_or(false);
-            table.tolerates_data_loss = tolerates.data_loss.unwrap_or(false);
-            table.claimed_faults = tolerates.claimed_faults();
-            let claims = [
-                (
-                    ToleranceAssumption::PowerFailures,
-                    tolerates.power_failures.unwrap_or(true),
-                ),
-                (ToleranceAssumption::Corruption, tolerates.corruption.unwrap_or(true)),
-                (ToleranceAssumption::DiskErrors, tolerates.disk_errors.unwrap_or(false)),
-                (ToleranceAssumption::DataLoss, tolerates.data_loss.unwrap_or(false)),
-                (
-                    ToleranceAssumption::ClockFaults,
-                    tolerates.clock_faults.unwrap_or(false),
-                ),
-                (
-                    ToleranceAssumption::WallJumps,
-                    tolerates.wall_jumps.or(tolerates.clock_faults).unwrap_or(false),
-                ),
-            ];
-            let unclaimed = claims.into_iter().filter(|(_, is_claimed)| !is_claimed);
-            table.not_tolerated = unclaimed.map(|(assumption, _)| assumption).collect();
-            for entry in search.accepted {
-                table.accepted.push(parse_accepted_table(entry)?);
-            }
-            Ok(table)
-        })
+            table.maintenance.push(name.get_ref().clone());
+        }
+        let tolerates = &search.tolerates;
+        table.tolerates_slow_links = tolerates.slow_links.unwrap_or(false);
+        table.tolerates_partial_partitions = tolerates.partial_partitions.unwrap_or(false);
+        table.tolerates_member_changes = tolerates.member_changes.unwrap_or(false);
+        table.tolerates_data_loss = tolerates.data_loss.unwrap_or(false);
+        table.claimed_faults = claimed_faults(tolerates);
+        let claims = [
+            (
+                ToleranceAssumption::PowerFailures,
+                tolerates.power_failures.unwrap_or(true),
+            ),
+            (ToleranceAssumption::Corruption, tolerates.corruption.unwrap_or(true)),
+            (ToleranceAssumption::DiskErrors, tolerates.disk_errors.unwrap_or(false)),
+            (ToleranceAssumption::DataLoss, tolerates.data_loss.unwrap_or(false)),
+            (
+                ToleranceAssumption::ClockFaults,
+                tolerates.clock_faults.unwrap_or(false),
+            ),
+            (
+                ToleranceAssumption::WallJumps,
+                tolerates.wall_jumps.or(tolerates.clock_faults).unwrap_or(false),
+            ),
+        ];
+        let unclaimed = claims.into_iter().filter(|(_, is_claimed)| !is_claimed);
+        table.not_tolerated = unclaimed.map(|(assumption, _)| assumption).collect();
+        for entry in search.accepted.iter().cloned() {
+            table.accepted.push(parse_accepted_table(entry)?);
+        }
+        Ok(table)
     }
-}
-
-/// Returns the values of an option apart from its default, or `None` if it has none.
-fn non_default_values(option: &toml::Value) -> Option<Vec<String>> {
-    let default = option.get("default")?.as_str()?;
-    let values: Vec<&str> = match option.get("values")? {
-        toml::Value::Table(texts) => texts.keys().map(String::as_str).collect(),
-        list => list.as_array()?.iter().filter_map(toml::Value::as_str).collect(),
-    };
-    let others: Vec<String> = values
-        .into_iter()
-        .filter(|value| *value != default)
-        .map(str::to_owned)
-        .collect();
-    (!others.is_empty()).then_some(others)
 }
 
 #[cfg(test)]
 mod tests {
+    use tribunal_world_process::SystemFile;
+
     use super::*;
 
     fn parsed(search: &str) -> Result<SearchTable, String> {
         let options = "[options]\nfree = \"x\"\nsize = { default = \"9\", values = [\"9\", \"1\"] }\n";
-        let text = format!("{options}[search]\n{search}");
-        SearchTable::parse(Path::new("s.toml"), &text, &["compact-now"]).map_err(|error| error.to_string())
+        let text = format!("{options}[search]\n{search}\n[node]\ncommand = 'server'");
+        let file =
+            SystemFile::parse("s.toml".as_ref(), "/s.toml".as_ref(), &text).map_err(|error| error.to_string())?;
+        let table = SearchTable::new(&file.tables, &["compact-now"]);
+        table.map_err(|(span, message)| file.error_at(span.start, message).to_string())
     }
 
     #[test]

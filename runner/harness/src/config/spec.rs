@@ -313,7 +313,7 @@ impl RunSpec {
         let mut context = GeneratorContext::new(self.clients.factory.protocol(), client, settings);
         context.functions = self.supported_functions().cloned();
         context.key_rotation = self.system.key_rotation.clone();
-        context.has_versions = self.system.has_versions;
+        context.has_versions = self.system.has_versions();
         context.has_key_limit = self.clients.limits.binds_keys;
         context.roles = self.clients.roles.clone();
         context.read_share = self.read_share();
@@ -331,12 +331,12 @@ impl RunSpec {
         match self.clients.factory.protocol() {
             _ if self.clients.workload.name() != "register" => 0,
             Protocol::Etcd => self.clients.value_bytes,
-            _ => self.system.value_bytes.unwrap_or(0),
+            _ => self.system.value_bytes().unwrap_or(0),
         }
     }
 
     fn read_share(&self) -> Option<f64> {
-        self.config.read_share.or(self.system.read_share)
+        self.config.read_share.or(self.system.read_share())
     }
 
     /// Returns the weights of the register operations of client `number`.

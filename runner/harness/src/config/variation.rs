@@ -52,7 +52,7 @@ impl SettingsVariation {
 
         // Only writes move a tour along.
         if spec.clients.workload.name() == "register" {
-            variation.read_share = config.read_share.or(spec.system.read_share).is_none().then_some(0.2);
+            variation.read_share = config.read_share.or(spec.system.read_share()).is_none().then_some(0.2);
             if spec.clients.factory.protocol() == Protocol::Etcd {
                 variation.delete_share = config.delete_share.is_none().then_some(0.1);
                 variation.value_bytes = (spec.clients.value_bytes == 0 && rng.random_bool(0.25)).then_some(8_192);

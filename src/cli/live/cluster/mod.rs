@@ -23,7 +23,9 @@ use crate::cli::values::{duration_with_unit, nodes, positive_duration};
 use tribunal_harness::output::run_dir::{RunDir, STAMP};
 use tribunal_runner::control::{ActiveFaults, ControlSocket};
 use tribunal_world::NoRecorder;
-use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, System, ToolEnv, own_executable, try_own_disks};
+use tribunal_world_process::{
+    Cluster, ClusterConfig, ClusterTarget, System, SystemFiles, ToolEnv, own_executable, try_own_disks,
+};
 
 /// Time for which faults are drawn in advance, which is longer than such a cluster is kept.
 const DRAWN_FOR: Duration = Duration::from_secs(48 * 60 * 60);
@@ -85,7 +87,7 @@ fn selected_faults(args: &ClusterArgs) -> anyhow::Result<(System, BTreeSet<Fault
     for name in &args.defect {
         name.parse::<Defect>()?;
     }
-    let system = System::parse(&args.system, &args.disk, &args.defect)?;
+    let system = System::parse(&args.system, &args.disk, &args.defect, &SystemFiles::default())?;
     if let Some(nodes) = args.nodes {
         system
             .require_size(nodes)

@@ -14,7 +14,7 @@ use crate::hosts::network::{Dialer, NetworkHost};
 use crate::lifecycle::commands::launch_from_argv;
 use crate::lifecycle::launcher::Launcher;
 use crate::support::children::Spawner;
-use crate::system::file::{ClientKind, Route};
+use crate::system::file::ClientKind;
 
 /// Creates the clients of a system whose clients use messages.
 #[derive(Debug)]
@@ -50,7 +50,8 @@ impl ClientFactory {
     /// Gives the declared client, if there is one, the addresses of the nodes.
     pub(crate) fn configure_declared_client(&mut self) {
         let layout = &self.launcher.layout;
-        let (Some(declaration), Some(file)) = (&layout.details.declared, layout.system_file()) else {
+        let Some(file) = layout.system_file() else { return };
+        let Some(declaration) = &file.client.declared else {
             return;
         };
         let endpoint = |node| {
@@ -78,8 +79,10 @@ impl ClientFactory {
     /// Gives the built-in client, if there is one, the addresses of the nodes.
     pub(crate) fn configure_built_in_client(&self) -> Result<(), ClientError> {
         let layout = &self.launcher.layout;
-        let (Some(client), Some(settings), Some(file)) = (&self.built_in, &layout.details.api, layout.system_file())
-        else {
+        let Some(file) = layout.system_file() else {
+            return Ok(());
+        };
+        let (Some(client), Some(settings)) = (&self.built_in, &file.client.api) else {
             return Ok(());
         };
         let endpoints = self.serving_nodes().into_iter().map(|node| {
@@ -100,15 +103,18 @@ impl ClientFactory {
         let layout = &self.launcher.layout;
         let transport = |node| self.new_transport(node, Some(number), self.errors.clone());
         let mut client = MessageClient::new(node, transport(node)?);
-        client.padding = layout.details.value_bytes.map(Padding);
-        if layout.details.route != Route::Leader {
+        client.padding = layout
+            .system_file()
+            .and_then(|file| file.client.value_bytes)
+            .map(Padding);
+        if !layout.routes_to_leader() {
             return Some(client);
         }
         let transports = self
             .serving_nodes()
             .into_iter()
             .filter_map(|node| Some((node, transport(node)?)));
-        let names_leader = layout.system_file()?.leader.is_some() || layout.details.status.is_some();
+        let names_leader = layout.declares(|file| file.leader.is_some() || file.status.is_some());
         let leader = names_leader.then(|| self.leader.clone());
         Some(client.with_routing(transports.collect(), leader, number))
     }
@@ -143,7 +149,7 @@ impl ClientFactory {
     fn client_process_config(&self, node: NodeId) -> Option<ClientProcessConfig> {
         let layout = &self.launcher.layout;
         let file = layout.system_file()?;
-        let ClientKind::Command(command, _) = &file.client else {
+        let ClientKind::Command(command, _) = &file.client.kind else {
             return None;
         };
         let words = command.render(
@@ -156,7 +162,7 @@ impl ClientFactory {
             launch: launch_from_argv(words, &layout.client_log(node)),
             directory: file.folder.clone(),
             nodes: layout.nodes.clone(),
-            init_within: layout.details.timeouts.client,
+            init_within: layout.timeouts().client,
             ports: Arc::clone(&self.launcher.ports),
         })
     }

@@ -36,7 +36,7 @@ impl Cluster {
         };
         let is_empty = |node: &NodeId| {
             let data = self.data_dir(*node);
-            let command = node_command(file, self.layout.details.roles.role_of(*node));
+            let command = node_command(file, self.layout.roles.role_of(*node));
             let names = command.iter().flat_map(|command| command.files.keys());
             let provided: Vec<PathBuf> = names.map(|name| data.join(name)).collect();
             matches!(has_own_file(&data, &provided), Ok(false))
@@ -51,7 +51,7 @@ impl Cluster {
 
         // The paths of a node with an image are not those of this machine.
         let is_visible =
-            |node| self.system_file_if_local().is_some() && self.layout.details.roles.role_of(node).image.is_none();
+            |node| self.system_file_if_local().is_some() && self.layout.roles.role_of(node).image.is_none();
         for (node, thread) in self.cpu_waits().into_keys().filter(|(node, _)| is_visible(*node)) {
             let Ok(own) = self.layout.directory(node).canonicalize() else {
                 continue;

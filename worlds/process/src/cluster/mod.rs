@@ -129,11 +129,11 @@ impl Cluster {
         // The founders report their ids once they respond.
         let founders = founders.iter().map(|&id| (id, MemberId::default())).collect();
         let layout = Arc::new(Layout {
-            details: config.system.details_for(config.nodes)?,
-            upgraded_details: config
+            roles: config.system.roles_for(config.nodes)?,
+            upgraded_roles: config
                 .upgrade_to
                 .as_ref()
-                .map(|other| other.details_for(config.nodes))
+                .map(|other| other.roles_for(config.nodes))
                 .transpose()?,
             addresses: deployment.wiring.addresses,
             membership: Arc::new(Membership::new(founders, spares.iter().copied())),
@@ -187,7 +187,7 @@ impl Cluster {
 
     /// Returns true if clients connect to a node; nodes of some roles only support the others.
     pub fn serves_clients(&self, node: NodeId) -> bool {
-        self.layout.details.roles.serves_clients(node)
+        self.layout.roles.serves_clients(node)
     }
 
     /// Returns the membership state.

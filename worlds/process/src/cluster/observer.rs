@@ -38,8 +38,8 @@ pub fn keep_all_writes(run_dir: &Path, node: NodeId) -> io::Result<()> {
 impl Cluster {
     /// Returns the members that vote and hold data.
     pub fn voters(&self) -> Vec<NodeId> {
-        let details = &self.layout.details;
-        let declared = |node| details.quorum.as_ref()?.is_voter(node, &details.roles);
+        let quorum = self.layout.system_file().and_then(|file| file.quorum.as_ref());
+        let declared = |node| quorum?.is_voter(node, &self.layout.roles);
         let mut nodes = self.nodes();
         nodes.retain(|node| declared(*node).unwrap_or_else(|| self.serves_clients(*node)));
         nodes

@@ -23,7 +23,6 @@ use crate::observation::probes::Probe;
 use crate::support::error::WorldError;
 use crate::support::log_tail::{log_size, read_tail};
 use crate::system::config::ClusterConfig;
-use crate::system::file::Route;
 use crate::system::layout::ASSERTIONS_PREFIX;
 use crate::system::{DiskMode, System};
 
@@ -45,7 +44,7 @@ impl RecordedCluster {
         let layout = Arc::clone(&monitor.supervisor.layout);
 
         // Clients with `route = "leader"` need to know the leader at all times, and a slow probe never runs on demand.
-        let follows_leader = layout.details.route == Route::Leader || layout.details.timeouts.leader > LEADER_TIMEOUT;
+        let follows_leader = layout.routes_to_leader() || layout.timeouts().leader > LEADER_TIMEOUT;
         monitor.probes.clients.leader.set(is_alone.then_some(NodeId(1)));
         let routing = (!is_alone && follows_leader).then(|| Arc::clone(&monitor));
         let monitor_task = monitor.supervisor.harness.spawn("the cluster's monitor", async move {
@@ -83,9 +82,12 @@ impl RecordedCluster {
                 .map_err(WorldError::file_error_mapper("write to", control.folder()))?;
         }
 
-        let role = layout.details.roles.role_of(NodeId(1));
+        let role = layout.roles.role_of(NodeId(1));
         let is_special = role.first_start.is_some() || role.bootstrap.is_some() || role.image.is_some();
-        if layout.nodes.len() > 1 || is_special || layout.details.api.is_some() || !layout.details.setup.is_empty() {
+        if layout.nodes.len() > 1
+            || is_special
+            || layout.declares(|file| file.client.api.is_some() || !file.setup.is_empty())
+        {
             startup::start_nodes(monitor).await?;
             match layout.system_file() {
                 Some(_) => {
@@ -252,7 +254,8 @@ impl RecordedCluster {
     pub async fn check_integrity(&self, node: NodeId, within: Duration) -> Option<String> {
         let layout = &self.0.layout;
         let commands = &self.0.target.monitor.probes.commands;
-        let call = commands.invocation_on_node(layout.system_file()?, layout.details.integrity.as_ref()?, node, within);
+        let file = layout.system_file()?;
+        let call = commands.invocation_on_node(file, file.integrity.as_ref()?, node, within);
         commands.run(call).await.err().map(|error| error.to_string())
     }
 
@@ -261,7 +264,7 @@ impl RecordedCluster {
         let layout = &self.0.layout;
         let command = layout
             .system_file()
-            .and_then(|file| node_command(file, layout.details.roles.role_of(node)).ok());
+            .and_then(|file| node_command(file, layout.roles.role_of(node)).ok());
         command
             .iter()
             .flat_map(|command| command.files.keys())

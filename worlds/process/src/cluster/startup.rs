@@ -11,7 +11,7 @@ use crate::faults::disks::sync_disk;
 use crate::observation::monitor::Monitor;
 use crate::observation::probes::Probe;
 use crate::support::error::WorldError;
-use crate::system::file::{Route, SystemFile};
+use crate::system::file::SystemFile;
 use crate::system::layout::make_directory;
 
 /// Interval between attempts of a step that waits for the cluster.
@@ -58,7 +58,7 @@ async fn start_roles(monitor: &Monitor, file: &SystemFile, timeout: Duration) ->
     let layout = &monitor.supervisor.layout;
     let commands = &monitor.probes.commands;
     for file in layout.system_files() {
-        let roles = layout.details_of(file).roles.iter();
+        let roles = layout.roles_of(file).iter();
         for image in roles.filter_map(|(role, _)| role.image.as_ref()) {
             monitor.supervisor.harness.record_start_step("an image to be unpacked");
             image.unpack(&file.folder, &layout.config.trampoline).await?;
@@ -72,7 +72,7 @@ async fn start_roles(monitor: &Monitor, file: &SystemFile, timeout: Duration) ->
     )
     .await?;
     let mut groups = Vec::new();
-    for (role, numbers) in layout.details.roles.iter() {
+    for (role, numbers) in layout.roles.iter() {
         let mut first: Vec<NodeId> = numbers.map(NodeId).collect();
         if role.waits_for_leader {
             // Raft admits one new member at a time.
@@ -83,7 +83,7 @@ async fn start_roles(monitor: &Monitor, file: &SystemFile, timeout: Duration) ->
         groups.extend([first, rest]);
     }
     // Compose has started all containers in its own order, and one that is not attached cannot reach one that is.
-    if layout.details.compose.is_some() {
+    if file.compose.is_some() {
         groups = vec![groups.concat()];
     }
     for group in groups.into_iter().filter(|group| !group.is_empty()) {
@@ -92,7 +92,7 @@ async fn start_roles(monitor: &Monitor, file: &SystemFile, timeout: Duration) ->
         }
         monitor.wait_until_ready(timeout, true).await?;
 
-        let roles = &layout.details.roles;
+        let roles = &layout.roles;
         if roles.role_of(group[0]).waits_for_leader && roles.is_first_in_role(group[0]) {
             wait_for_first_election(monitor, file, group[0], timeout).await?;
         }
@@ -142,7 +142,7 @@ async fn no_leader_error(monitor: &Monitor, file: &SystemFile, node: NodeId, tim
 async fn set_up(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Result<(), WorldError> {
     let layout = &monitor.supervisor.layout;
     let nodes = layout.serving_nodes(layout.members());
-    for step in &layout.details.setup {
+    for step in &file.setup {
         match nodes.first() {
             Some(node) if !step.is_client() => monitor.probes.commands.run_step(file, "setup", step, *node).await?,
             _ => set_up_by_client(monitor, &nodes, timeout).await?,
@@ -152,7 +152,7 @@ async fn set_up(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Resu
     if let (Some(client), Some(node)) = (built_in, nodes.first()) {
         set_up_built_in(monitor, client, *node, timeout).await?;
     }
-    if layout.config.own_disks && (built_in.is_some() || !layout.details.setup.is_empty()) {
+    if layout.config.own_disks && (built_in.is_some() || !file.setup.is_empty()) {
         // The setup is not under test, so a kill must not undo it.
         for node in layout.members() {
             let synced = sync_disk(&layout.disk_control(node)).await;
@@ -193,7 +193,7 @@ async fn set_up_by_client(monitor: &Monitor, nodes: &[NodeId], timeout: Duration
         .record_start_step("the client's response to `setup`");
     for node in nodes.iter().cycle() {
         let left = deadline.saturating_duration_since(Instant::now());
-        let left = left.max(monitor.supervisor.layout.details.timeouts.probe);
+        let left = left.max(monitor.supervisor.layout.timeouts().probe);
         let Err(error) = monitor.probes.probe_through_client(*node, Probe::Setup, left).await else {
             break;
         };
@@ -215,10 +215,7 @@ async fn wait_for_leader(monitor: &Monitor, file: &SystemFile, timeout: Duration
     let layout = &monitor.supervisor.layout;
     let deadline = Instant::now() + timeout;
     monitor.supervisor.harness.record_start_step("`leader` to name a node");
-    while layout.details.route == Route::Leader
-        && file.leader.is_some()
-        && monitor.probes.clients.leader.get().is_none()
-    {
+    while layout.routes_to_leader() && file.leader.is_some() && monitor.probes.clients.leader.get().is_none() {
         monitor.check_startup()?;
         if let Some(&node) = layout
             .serving_nodes(layout.members())

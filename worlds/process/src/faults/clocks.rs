@@ -43,7 +43,7 @@ impl ClockFaults {
                 let is_other = |node: &NodeId| {
                     let allows =
                         |name: &str| [FaultKind::ClockDrift.name(), FaultKind::ClockDrift.group()].contains(&name);
-                    !nodes.contains(node) && supervisor.layout.details.roles.allows(*node, allows)
+                    !nodes.contains(node) && supervisor.layout.roles.allows(*node, allows)
                 };
                 let others: Vec<NodeId> = members.into_iter().filter(is_other).collect();
                 // Without peers, a node can only differ from its clients.

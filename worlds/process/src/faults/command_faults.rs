@@ -32,7 +32,7 @@ impl<'a> FaultCommands<'a> {
     pub(super) fn for_fault(layout: &'a Layout, fault: &Fault) -> Option<Self> {
         let file = layout.system_file()?;
         let (start, stop, check) = if let Some(name) = fault.injected().own_name() {
-            let named = layout.details.named_faults.get(name)?;
+            let named = file.named_faults.get(name)?;
             (&named.start, named.stop.as_ref(), named.check.as_ref())
         } else {
             let replaced = file.faults.get(&fault.kind())?;
@@ -65,7 +65,7 @@ impl<'a> FaultCommands<'a> {
         let mut proofs = Vec::new();
         for &node in nodes {
             match runner
-                .run(runner.invocation_on_node(self.file, check, node, runner.layout().details.timeouts.probe))
+                .run(runner.invocation_on_node(self.file, check, node, runner.layout().timeouts().probe))
                 .await
             {
                 Ok(output) if output.is_empty() => proofs.push(format!("{node}: `check` exited 0")),
@@ -80,7 +80,7 @@ impl<'a> FaultCommands<'a> {
     async fn run(&self, runner: &CommandRunner, command: &Template, nodes: &[NodeId]) -> Result<(), FaultError> {
         let _window = runner.launcher.stops.open_for_scope(nodes);
         let runs = nodes.iter().map(|node| async move {
-            let mut call = runner.invocation_on_node(self.file, command, *node, runner.layout().details.timeouts.fault);
+            let mut call = runner.invocation_on_node(self.file, command, *node, runner.layout().timeouts().fault);
             call.leaves_others = true;
             call.is_cleanup = self.stop == Some(command);
             runner

@@ -78,7 +78,9 @@ impl MemberChanges {
         harness.spawn("a membership change", async move {
             let _turn = turn.lock().await;
             let layout = &monitor.supervisor.layout;
-            if let (Some(file), Some(commands)) = (layout.system_file(), &layout.details.membership) {
+            if let Some(file) = layout.system_file()
+                && let Some(commands) = &file.membership
+            {
                 let task = ChangeTask {
                     monitor: &monitor,
                     supervisor: &monitor.supervisor,

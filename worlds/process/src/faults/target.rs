@@ -26,6 +26,7 @@ use crate::observation::status::NodeStatus;
 use crate::support::error::WorldError;
 use crate::support::fault_error;
 use crate::system::System;
+use crate::system::SystemFile;
 
 /// A handle to a cluster. Clones refer to the same cluster; none of them keeps it alive.
 #[derive(Clone, Debug)]
@@ -170,7 +171,7 @@ impl ClusterTarget {
 
     /// Returns true if the fault changes the members through the commands of a system file.
     fn is_member_change_by_command(&self, fault: &Fault) -> bool {
-        self.supervisor.layout.details.membership.is_some() && fault.kind().group() == "membership"
+        self.supervisor.layout.declares(SystemFile::has_membership) && fault.kind().group() == "membership"
     }
 }
 
@@ -189,18 +190,18 @@ impl Target for ClusterTarget {
     }
 
     fn fault_timeout(&self) -> Duration {
-        self.supervisor.layout.details.timeouts.fault
+        self.supervisor.layout.timeouts().fault
     }
 
     fn settles_within(&self) -> Duration {
-        match self.supervisor.layout.details.membership {
-            Some(_) => SETTLE_TIMEOUT,
-            None => self.requests.operator.settles_within(),
+        match self.supervisor.layout.declares(SystemFile::has_membership) {
+            true => SETTLE_TIMEOUT,
+            false => self.requests.operator.settles_within(),
         }
     }
 
     fn may_hit(&self, fault: &Fault, node: NodeId) -> bool {
-        let roles = &self.supervisor.layout.details.roles;
+        let roles = &self.supervisor.layout.roles;
         roles.allows(node, |name| tribunal_nemesis::is_called(fault, name))
     }
 

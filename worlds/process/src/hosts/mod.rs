@@ -27,11 +27,10 @@ pub(crate) fn open_deployment(
     mode: NetworkMode,
     nodes: &[NodeId],
 ) -> Result<Deployment, WorldError> {
-    let details = config.system.details()?;
-    let kind: &dyn HostKind = match (&details.ssh, &details.compose) {
-        (Some(ssh), _) => ssh,
-        (None, Some(compose)) => compose,
-        (None, None) => &local::ThisMachine,
+    let kind: &dyn HostKind = match config.system.file() {
+        Some(file) if let Some(ssh) = &file.ssh => ssh,
+        Some(file) if let Some(compose) = &file.compose => compose,
+        _ => &local::ThisMachine,
     };
     kind.open(config, mode, nodes)
 }

@@ -214,7 +214,7 @@ impl CommandRunner {
             values: Values::of_endpoint(NodeId(1), &file.folder, ""),
             node: None,
             log: log.clone(),
-            ..self.invocation_on_node(file, build, NodeId(1), layout.details_of(file).timeouts.build)
+            ..self.invocation_on_node(file, build, NodeId(1), file.timeouts.build)
         };
         self.run(call).await.map(drop).map_err(|error| WorldError::Build {
             reason: error.to_string(),
@@ -232,7 +232,7 @@ impl CommandRunner {
         layout.make_directories(node)?;
         self.launcher
             .write_files(file, node, &self.launcher.placeholder_values(file, node))?;
-        for step in &layout.details.roles.role_of(node).init {
+        for step in &layout.roles.role_of(node).init {
             self.run_step(file, "init", step, node).await?;
         }
         Ok(())

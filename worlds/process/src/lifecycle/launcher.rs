@@ -138,8 +138,8 @@ impl Launcher {
 
     /// Returns the job that starts a node of a system file.
     fn file_node_job(&self, file: &SystemFile, node: &Node) -> Result<Job, WorldError> {
-        let details = self.layout.details_of(file);
-        let role = details.roles.role_of(node.id);
+        let roles = self.layout.roles_of(file);
+        let role = roles.role_of(node.id);
         let values = self.placeholder_values(file, node.id);
         self.write_files(file, node.id, &values)?;
         let has_no_data = matches!(node.lifecycle, Lifecycle::NotStarted | Lifecycle::Removed);
@@ -148,9 +148,9 @@ impl Launcher {
         let bootstrap = role
             .bootstrap
             .as_ref()
-            .filter(|_| is_founder && details.roles.is_first_in_role(node.id));
+            .filter(|_| is_founder && roles.is_first_in_role(node.id));
         let first_start = bootstrap.or(role.first_start.as_ref()).filter(|_| has_no_data);
-        let join = details.membership.as_ref().and_then(|commands| commands.join.as_ref());
+        let join = file.membership.as_ref().and_then(|commands| commands.join.as_ref());
         let command = join.filter(|_| node.has_joined).or(first_start);
         let command = command.unwrap_or(&node_command(file, role)?.command);
 
@@ -170,7 +170,7 @@ impl Launcher {
 
     /// Writes those files of a node that do not exist: the system may have stored its state in the others.
     pub(super) fn write_files(&self, file: &SystemFile, node: NodeId, values: &Values) -> Result<(), WorldError> {
-        for (name, text) in &node_command(file, self.layout.details_of(file).roles.role_of(node))?.files {
+        for (name, text) in &node_command(file, self.layout.roles_of(file).role_of(node))?.files {
             let path = self.layout.data_dir(node).join(name);
             self.host(node).write_new(&path, values.fill(text).as_bytes())?;
         }
@@ -179,12 +179,11 @@ impl Launcher {
 
     /// Returns the job for a node's program or for one of its commands, with the user and the variables of its role.
     pub(super) fn build_job(&self, file: &SystemFile, node: NodeId, words: Vec<OsString>, log: PathBuf) -> Job {
-        let details = self.layout.details_of(file);
-        let role = details.roles.role_of(node);
+        let role = self.layout.roles_of(file).role_of(node);
         let starts_node = log == self.layout.log_path(node);
         let job = Job::new(words, log).data(self.layout.data_dir(node));
         let mut job = job.directory(&file.folder).user(role.user.clone());
-        if let Some(path) = details.search_path().filter(|_| role.image.is_none()) {
+        if let Some(path) = file.search_path().filter(|_| role.image.is_none()) {
             job = job.env("PATH", path);
         }
         if let Some(path) = role.data_path.as_ref().filter(|_| role.image.is_none()) {
@@ -193,7 +192,7 @@ impl Launcher {
         if role.is_read_only {
             job = job.read_only_directory();
         }
-        if let Some(workload) = self.workload.as_ref().filter(|_| self.layout.details.compose.is_none()) {
+        if let Some(workload) = self.workload.as_ref().filter(|_| file.compose.is_none()) {
             job = job.env(crate::support::embedded::WORKLOAD_VARIABLE, workload);
         }
         if !role.env.is_empty() {
@@ -250,7 +249,7 @@ impl Launcher {
     /// Like [`Launcher::placeholder_values`], without the placeholders that list the members.
     pub(crate) fn node_placeholder_values(&self, file: &SystemFile, node: NodeId) -> Values {
         let layout = &self.layout;
-        let role = layout.details.roles.name_of(node);
+        let role = layout.roles.name_of(node);
         let clients = layout.nodes.iter().map(|&node| (node, layout.client_address(node)));
         if let Some(endpoint) = file.endpoint(node) {
             return Values::of_endpoint(node, &file.folder, endpoint)
@@ -279,7 +278,7 @@ fn shared_ports(layout: &Layout, node: NodeId, host: &dyn Host) -> Option<NodePo
     Some(NodePorts {
         network,
         addresses,
-        is_detached: layout.details.roles.role_of(node).is_detached,
+        is_detached: layout.roles.role_of(node).is_detached,
     })
 }
 

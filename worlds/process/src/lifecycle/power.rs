@@ -16,7 +16,7 @@ const POWER_FAILURE_TIMEOUT: Duration = Duration::from_millis(500);
 /// disk that cannot respond, such as that of a paused node, loses all of its unsynced data when it is killed.
 pub(super) async fn cut_power(supervisor: &Supervisor, nodes: &[NodeId]) {
     let layout = &supervisor.layout;
-    if !layout.config.own_disks || layout.details.has_other_hosts() {
+    if !layout.config.own_disks || layout.declares(|file| file.has_other_hosts()) {
         return;
     }
     let running = supervisor

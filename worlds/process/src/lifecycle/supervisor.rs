@@ -448,7 +448,7 @@ impl Supervisor {
         let began = Instant::now();
         let _window = self.launcher.stops.open_for_scope(&[node]);
         self.launcher.ports.mark_stopping(node);
-        let image = self.layout.details.roles.role_of(node).image.as_ref();
+        let image = self.layout.roles.role_of(node).image.as_ref();
         let signal = image.and_then(|image| image.stop_signal()).unwrap_or(Signal::SIGTERM);
         self.lock_and_reap()
             .signal(&[node], signal, |process| process.is_terminated = true)?;

@@ -94,9 +94,7 @@ impl Monitor {
     /// Returns the current leader, as far as the nodes that respond know.
     pub(crate) async fn leader(&self) -> Option<NodeId> {
         match self.supervisor.layout.system_file() {
-            Some(file) if self.supervisor.layout.details.timeouts.leader <= LEADER_TIMEOUT => {
-                self.sample_leader(file).await
-            }
+            Some(file) if self.supervisor.layout.timeouts().leader <= LEADER_TIMEOUT => self.sample_leader(file).await,
             Some(_) => self.probes.clients.leader.get(),
             None => {
                 let statuses = self.poll_statuses().await;

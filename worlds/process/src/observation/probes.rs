@@ -114,16 +114,15 @@ impl ProbeRunner {
 
     /// Runs a probe on a node, and returns its output.
     pub(crate) async fn run(&self, file: &SystemFile, probe: Probe, node: NodeId) -> Result<String, ProbeError> {
-        let details = &self.commands.layout().details;
-        let role = details.roles.role_of(node);
-        let timeouts = &details.timeouts;
+        let role = self.commands.layout().roles.role_of(node);
+        let timeouts = &file.timeouts;
         let (command, timeout) = match probe {
             Probe::Ready => {
                 let common = file.ready.as_ref().filter(|_| role.serves_clients);
                 (role.ready.as_ref().or(common), timeouts.probe)
             }
             Probe::Leader => (file.leader.as_ref(), timeouts.leader),
-            Probe::Status => (details.status.as_ref(), timeouts.leader),
+            Probe::Status => (file.status.as_ref(), timeouts.leader),
             Probe::Holds => (file.holds.as_ref(), timeouts.holds),
             Probe::Setup => (None, timeouts.start),
         };
@@ -150,7 +149,7 @@ impl ProbeRunner {
     /// Returns true if a program should not probe a starting node yet. While the client port is free, another server could
     /// take it between the guard's check and the program's request.
     async fn awaits_client_port(&self, file: &SystemFile, command: &Template, node: NodeId) -> bool {
-        let program = match &file.client {
+        let program = match &file.client.kind {
             ClientKind::Command(client, _) if command.is_client() => client,
             _ => command,
         };

@@ -36,7 +36,7 @@ impl Monitor {
     pub(crate) async fn sample_repeatedly(&self) {
         let layout = &self.supervisor.layout;
         let Some(file) = layout.system_file() else { return };
-        let interval = match &layout.details.status {
+        let interval = match &file.status {
             Some(status) if status.is_client() && file.leader.iter().all(Template::is_client) => POLL_INTERVAL,
             _ if self.names_leader(file) || self.has_etcd_status(file) => SLOW_INTERVAL,
             _ => return,
@@ -66,8 +66,8 @@ impl Monitor {
 
     /// Asks a node for its status, in whichever way the file allows.
     pub(crate) async fn fetch_status(&self, file: &SystemFile, node: NodeId) -> Result<Status, SampleError> {
-        let is_etcd = matches!(file.client, ClientKind::Etcd(_));
-        let own = self.supervisor.layout.details.status.as_ref();
+        let is_etcd = matches!(file.client.kind, ClientKind::Etcd(_));
+        let own = file.status.as_ref();
         let mut status = match own.or(file.leader.as_ref()) {
             probe if is_etcd && probe.is_none_or(Template::is_client) => {
                 return Ok(self.status(node).await?.to_status());
@@ -122,7 +122,7 @@ impl Monitor {
 
     fn record_leader_among(&self, file: &SystemFile, statuses: &BTreeMap<NodeId, Status>) -> Option<NodeId> {
         // The term in etcd's API may belong to the previous leader.
-        let trusts_terms = !matches!(file.client, ClientKind::Etcd(_));
+        let trusts_terms = !matches!(file.client.kind, ClientKind::Etcd(_));
         let with_terms = statuses
             .iter()
             .filter_map(|(node, status)| Some((status.term.filter(|_| trusts_terms)?, *node, status.role?)));
@@ -153,11 +153,11 @@ impl Monitor {
     }
 
     fn names_leader(&self, file: &SystemFile) -> bool {
-        file.leader.is_some() || self.supervisor.layout.details.status.is_some()
+        file.leader.is_some() || file.status.is_some()
     }
 
     fn has_etcd_status(&self, file: &SystemFile) -> bool {
-        let is_etcd = matches!(&file.client, ClientKind::Etcd(functions) if !functions.is_empty());
+        let is_etcd = matches!(&file.client.kind, ClientKind::Etcd(functions) if !functions.is_empty());
         is_etcd && matches!(file.nodes, Nodes::Started(_))
     }
 }

@@ -63,12 +63,10 @@ impl ClusterConfig {
     /// Returns the default configuration for a system: etcd's timers, links that can be cut, 30 seconds to start, or the
     /// time that the system's file allows.
     pub fn new(system: System, nodes: u16, run_dir: impl Into<PathBuf>) -> Self {
-        // The start reports a mistake in the file.
-        let details = system.file().map(|file| file.details().unwrap_or_default());
-        let start_timeout = details
-            .as_ref()
-            .map_or(Duration::from_secs(30), |details| details.timeouts.start);
-        let api = details.and_then(|details| details.api);
+        let start_timeout = system
+            .file()
+            .map_or(Duration::from_secs(30), |file| file.timeouts.start);
+        let api = system.file().and_then(|file| file.client.api.clone());
         Self {
             network: NetworkMode::of(&system).unwrap_or_default(),
             lacks_private_network: false,

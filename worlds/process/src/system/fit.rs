@@ -4,15 +4,12 @@
 //! has one node by default.
 
 use super::System;
-use super::file::{ClientKind, Nodes, SystemFileError};
+use super::file::{ClientKind, Nodes};
 
 /// The reason why a system does not fit a command.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FitError {
-    /// The system file has a mistake.
-    #[error(transparent)]
-    File(#[from] SystemFileError),
     /// The supporting roles leave no node for the one that serves clients.
     #[error("the system file has several roles ({0}), which need at least {1} nodes")]
     Roles(String, u16),
@@ -50,23 +47,23 @@ impl System {
 
     /// Checks that a cluster can have this many nodes, counting those of all roles.
     pub fn require_size(&self, nodes: u16) -> Result<(), FitError> {
-        let details = self.details()?;
+        let Some(file) = self.file() else { return Ok(()) };
         let count = usize::from(nodes);
 
-        if let Some(Nodes::Running(endpoints)) = self.file().map(|file| &file.nodes)
+        if let Nodes::Running(endpoints) = &file.nodes
             && endpoints.len() != count
         {
             return Err(FitError::Endpoints(endpoints.len()));
         }
-        if let Some(compose) = details.compose.filter(|compose| compose.services.len() != count) {
+        if let Some(compose) = file.compose.as_ref().filter(|compose| compose.services.len() != count) {
             return Err(FitError::Services(compose.services.len()));
         }
-        if let Some(ssh) = details.ssh.filter(|ssh| ssh.destinations.len() < count) {
+        if let Some(ssh) = file.ssh.as_ref().filter(|ssh| ssh.destinations.len() < count) {
             return Err(FitError::TooFewHosts(ssh.destinations.len()));
         }
 
-        let needed = details.roles.min_total_nodes();
-        let names: Vec<&str> = details.roles.iter().map(|(role, _)| role.name.as_str()).collect();
+        let needed = file.roles.min_total_nodes();
+        let names: Vec<&str> = file.roles.iter().map(|(role, _)| role.name.as_str()).collect();
         match names.len() {
             _ if nodes >= needed => Ok(()),
             1 => Err(FitError::MinCount(needed)),
@@ -76,11 +73,11 @@ impl System {
 
     /// Checks that the nodes are processes that Tribunal starts on this machine.
     pub fn require_local_nodes(&self) -> Result<(), FitError> {
-        let details = self.details()?;
-        if details.compose.is_some() {
+        let Some(file) = self.file() else { return Ok(()) };
+        if file.compose.is_some() {
             return Err(FitError::InContainers);
         }
-        if details.ssh.is_some() {
+        if file.ssh.is_some() {
             return Err(FitError::OnSshHosts);
         }
         if self.is_running() {
@@ -91,7 +88,7 @@ impl System {
 
     /// Checks that the nodes serve etcd's API.
     pub fn require_etcd_api(&self) -> Result<(), FitError> {
-        match self.file().map(|file| &file.client) {
+        match self.file().map(|file| &file.client.kind) {
             None | Some(ClientKind::Etcd(_)) => Ok(()),
             Some(_) => Err(FitError::NoEtcdApi),
         }

@@ -15,7 +15,7 @@ use super::config::ClusterConfig;
 use crate::support::addresses::Addresses;
 use crate::support::error::WorldError;
 use crate::system::System;
-use crate::system::file::{Details, SystemFile, SystemFileError};
+use crate::system::file::{Roles, Route, SystemFile, SystemFileError, Timeouts};
 
 /// Start of the names of the files in a node's directory with the assertions of an Antithesis SDK.
 pub const ASSERTIONS_PREFIX: &str = "assertions-";
@@ -37,10 +37,10 @@ pub(crate) const HEALTHY: Faults = Faults {
 #[derive(Debug)]
 pub(crate) struct Layout {
     pub(crate) config: ClusterConfig,
-    /// The further settings of the system file, or the defaults if there is no file.
-    pub(crate) details: Details,
+    /// The role of each node.
+    pub(crate) roles: Roles,
     /// The same for the version that nodes are upgraded to.
-    pub(crate) upgraded_details: Option<Details>,
+    pub(crate) upgraded_roles: Option<Roles>,
     pub(crate) addresses: Addresses,
     /// All nodes in order: the members and the spares.
     pub(crate) nodes: Vec<NodeId>,
@@ -69,13 +69,26 @@ impl Layout {
         self.system_file().into_iter().chain(other)
     }
 
-    /// Returns the further settings of one of those files.
-    pub(crate) fn details_of(&self, file: &SystemFile) -> &Details {
+    /// Returns the roles that one of those files gives the nodes.
+    pub(crate) fn roles_of(&self, file: &SystemFile) -> &Roles {
         let is_first = self.system_file().is_some_and(|first| std::ptr::eq(first, file));
-        self.upgraded_details
+        self.upgraded_roles
             .as_ref()
             .filter(|_| !is_first)
-            .unwrap_or(&self.details)
+            .unwrap_or(&self.roles)
+    }
+
+    /// Returns true if the system has a file, and that meets a condition.
+    pub(crate) fn declares(&self, condition: impl FnOnce(&SystemFile) -> bool) -> bool {
+        self.system_file().is_some_and(condition)
+    }
+
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        self.system_file().map(|file| file.timeouts).unwrap_or_default()
+    }
+
+    pub(crate) fn routes_to_leader(&self) -> bool {
+        self.declares(|file| file.client.route == Route::Leader)
     }
 
     pub(crate) fn members(&self) -> Vec<NodeId> {
@@ -84,7 +97,7 @@ impl Layout {
 
     /// Returns those of `nodes` to which clients connect.
     pub(crate) fn serving_nodes(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
-        nodes.retain(|node| self.details.roles.serves_clients(*node));
+        nodes.retain(|node| self.roles.serves_clients(*node));
         nodes
     }
 

@@ -28,11 +28,11 @@ use sha2::{Digest, Sha256};
 use tribunal_history::{FaultKind, Incarnation, NodeId};
 
 use crate::support::error::WorldError;
-pub use file::SystemFile;
+pub use file::{SystemFile, SystemFiles};
 pub use shipped::Shipped;
 
 /// A system whose nodes are processes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub enum System {
     /// The bundled store, which is part of this binary.
     Builtin(Builtin),
@@ -136,12 +136,12 @@ impl System {
     /// Parses `--system`: `FILE.toml`, which may start programs, so it must come from the user; a system that comes
     /// with Tribunal, such as `redis`; `builtin`; `etcd` or `etcd:NAME` (found in `PATH`); `etcd:VERSION` (built if
     /// missing); or `etcd:/path/to/FILE`. `disk` and `defects` are for the bundled store. A binary is also executed to
-    /// check it.
+    /// check it. A system file is read only if it is not yet among `files`.
     ///
     /// # Errors
     /// Returns an error if the name is unknown, if the binary is missing, not executable or not an etcd, or if defects
     /// are given for a system other than the bundled store. Whether a defect exists is checked by the store.
-    pub fn parse(text: &str, disk: &str, defects: &[String]) -> Result<Self, WorldError> {
+    pub fn parse(text: &str, disk: &str, defects: &[String], files: &SystemFiles) -> Result<Self, WorldError> {
         let disk = disk.parse()?;
         if text != "builtin" && !defects.is_empty() {
             return Err(WorldError::NotOurs {
@@ -150,10 +150,10 @@ impl System {
             });
         }
         if let Some((shipped, options)) = Shipped::parse_with_options(text) {
-            return Ok(Self::File(Arc::new(shipped.load(options)?)));
+            return Ok(Self::File(shipped.load(options, files)?));
         }
         if is_system_file_path(text) {
-            return Ok(Self::File(Arc::new(SystemFile::load(Path::new(text))?)));
+            return Ok(Self::File(files.load(Path::new(text))?));
         }
         match text.split_once(':') {
             None if text == "builtin" => Ok(Self::Builtin(Builtin {
@@ -210,7 +210,7 @@ impl System {
         match self {
             Self::Builtin(builtin) => &builtin.executable,
             Self::Etcd(etcd) => &etcd.binary,
-            Self::File(file) => file::options::split_path_and_options(&file.path).0,
+            Self::File(file) => file.file_path(),
         }
     }
 
@@ -222,24 +222,15 @@ impl System {
         }
     }
 
-    /// Returns the further settings of the system's file, or the defaults if it has none.
+    /// Returns the roles of a cluster with this number of nodes.
     ///
     /// # Errors
-    /// Returns the errors of [`SystemFile::details`].
-    pub fn details(&self) -> Result<file::Details, file::SystemFileError> {
-        self.file()
-            .map_or_else(|| Ok(file::Details::default()), SystemFile::details)
-    }
-
-    /// Like [`System::details`], with the roles spread over this number of nodes.
-    ///
-    /// # Errors
-    /// Also returns an error if the roles need more nodes.
-    pub(crate) fn details_for(&self, nodes: u16) -> Result<file::Details, file::SystemFileError> {
-        let mut details = self.details()?;
-        let resized = details.roles.resize(nodes);
+    /// Returns an error if the roles need more nodes.
+    pub(crate) fn roles_for(&self, nodes: u16) -> Result<file::Roles, file::SystemFileError> {
+        let mut roles = self.file().map(|file| file.roles.clone()).unwrap_or_default();
+        let resized = roles.resize(nodes);
         resized.map_err(|message| file::SystemFileError::at(self.program(), "", 0, message))?;
-        Ok(details)
+        Ok(roles)
     }
 
     /// Returns whether its nodes are already running, so that we neither start nor signal them.
@@ -324,7 +315,7 @@ impl System {
                 let is_for_a_store = |kind: &FaultKind| ["membership", "maintenance", "client"].contains(&kind.group());
                 kinds.retain(|kind| !is_for_a_store(kind) && *kind != FaultKind::Upgrade && !self.is_running());
                 kinds.extend(file.faults.keys());
-                if file.details().is_ok_and(|details| details.membership.is_some()) {
+                if file.has_membership() {
                     kinds.extend(FaultKind::ALL.iter().filter(|kind| kind.group() == "membership"));
                 }
             }
@@ -352,7 +343,7 @@ impl System {
     ///
     /// # Errors
     /// Returns an error if it is missing or another system.
-    pub fn other_version(&self, text: &str) -> Result<Self, WorldError> {
+    pub fn other_version(&self, text: &str, files: &SystemFiles) -> Result<Self, WorldError> {
         match self {
             Self::Builtin(builtin) => {
                 let executable = std::path::absolute(text).map_err(WorldError::file_error_mapper("find", text))?;
@@ -365,12 +356,12 @@ impl System {
             Self::Etcd(_) => {
                 let named = text.starts_with("etcd:") || text == "etcd";
                 let text = if named { text.to_owned() } else { format!("etcd:{text}") };
-                Self::parse(&text, DiskMode::default().name(), &[])
+                Self::parse(&text, DiskMode::default().name(), &[], files)
             }
             Self::File(file) => {
                 let is_file = is_system_file_path(text) || Shipped::parse_with_options(text).is_some();
                 let other = is_file
-                    .then(|| Self::parse(text, DiskMode::default().name(), &[]))
+                    .then(|| Self::parse(text, DiskMode::default().name(), &[], files))
                     .transpose()?;
                 let is_local = |system: &Self| system.require_local_nodes().is_ok();
                 let other = other.filter(|other| is_local(self) && is_local(other));
@@ -567,7 +558,7 @@ mod tests {
     fn invalid_systems_have_distinct_errors() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let file = directory.path().join("etcd");
-        let parse = |text: &str| System::parse(text, "volatile", &[]);
+        let parse = |text: &str| System::parse(text, "volatile", &[], &SystemFiles::default());
         let at = |path: &Path| parse(&format!("etcd:{}", path.display()));
 
         for unknown in ["", "ectd", "etcd:", "builtin:x"] {
@@ -592,14 +583,17 @@ mod tests {
     #[test]
     fn disk_mode_and_defects_require_bundled_store() {
         let defects = ["ack-before-sync".to_owned()];
-        let Ok(System::Builtin(builtin)) = System::parse("builtin", "real", &defects) else {
+        let Ok(System::Builtin(builtin)) = System::parse("builtin", "real", &defects, &SystemFiles::default()) else {
             panic!("the bundled store needs nothing");
         };
         assert_eq!(builtin.disk, DiskMode::Real);
         assert_eq!(builtin.defects, defects);
-        assert_matches!(System::parse("builtin", "floppy", &[]), Err(WorldError::UnknownDisk(_)));
         assert_matches!(
-            System::parse("etcd", "volatile", &defects),
+            System::parse("builtin", "floppy", &[], &SystemFiles::default()),
+            Err(WorldError::UnknownDisk(_))
+        );
+        assert_matches!(
+            System::parse("etcd", "volatile", &defects, &SystemFiles::default()),
             Err(WorldError::NotOurs { .. })
         );
     }

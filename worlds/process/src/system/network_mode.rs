@@ -25,8 +25,7 @@ pub enum NetworkMode {
 impl NetworkMode {
     /// Returns the mode that a system asks for in its file, if any.
     pub fn of(system: &System) -> Option<Self> {
-        let details = system.file()?.details().ok()?;
-        details.network.or(details.ssh.map(|_| Self::Auto))
+        system.file()?.network
     }
 
     /// Returns the name in flags and system files.

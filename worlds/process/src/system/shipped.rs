@@ -1,11 +1,12 @@
 //! Systems that come with Tribunal: each has a system file and its scripts, to be used by name or copied.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 
-use super::SystemFile;
 use super::versions::releases::split_version;
 use super::versions::{NO_HOME, Versions};
+use super::{SystemFile, SystemFiles};
 use crate::support::error::WorldError;
 
 /// A system that comes with Tribunal.
@@ -203,36 +204,32 @@ impl Shipped {
         !super::file::options::sets_only_listed_values(self.text, split_version(options).1)
     }
 
-    /// Unpacks the system and loads its file with these options.
-    pub(super) fn load(&self, options: &str) -> Result<SystemFile, WorldError> {
-        let mut path = self.unpack()?.into_os_string();
+    /// Returns the system with these options. Its first use unpacks it into the user's cache.
+    pub(super) fn load(&self, options: &str, files: &SystemFiles) -> Result<Arc<SystemFile>, WorldError> {
+        let versions = Versions::of_user();
+        let cache = versions.directory().ok_or_else(|| WorldError::ProgramUnusable {
+            program: self.name.into(),
+            reason: NO_HOME.to_owned(),
+        })?;
+        let folder = cache.join("systems").join(self.name);
+        let file = folder.join(format!("{}.toml", self.name));
+
+        let mut path = file.clone().into_os_string();
         if let (Some(version), rest) = split_version(options) {
-            let release = Versions::of_user().release_option(self.name, version)?;
+            let release = versions.release_option(self.name, version)?;
             path.push(format!(":{release},{rest}"));
         } else if !options.is_empty() {
             path.push(format!(":{options}"));
         }
-        Ok(SystemFile::load(Path::new(&path))?)
-    }
 
-    /// Writes the files into the user's cache, and returns the path of the system file.
-    ///
-    /// # Errors
-    /// Returns an error if they cannot be written.
-    pub(crate) fn unpack(&self) -> Result<PathBuf, WorldError> {
-        let versions = Versions::of_user();
-        let folder = versions.directory().ok_or_else(|| WorldError::ProgramUnusable {
-            program: self.name.into(),
-            reason: NO_HOME.to_owned(),
-        })?;
-        let folder = folder.join("systems").join(self.name);
-        fs::create_dir_all(&folder).map_err(WorldError::file_error_mapper("make", &folder))?;
-        let file = folder.join(format!("{}.toml", self.name));
-        write_if_changed(&file, &self.text())?;
-        for (name, text) in self.files {
-            write_if_changed(&folder.join(name), text)?;
-        }
-        Ok(file)
+        files.get_or_parse(Path::new(&path), || {
+            fs::create_dir_all(&folder).map_err(WorldError::file_error_mapper("make", &folder))?;
+            write_if_changed(&file, &self.text())?;
+            for (name, text) in self.files {
+                write_if_changed(&folder.join(name), text)?;
+            }
+            Ok(self.text())
+        })
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) fn probe(system: &System, config: &RunConfig) -> anyhow::Result<HostC
         let error = format!("--disk volatile needs nodes that Tribunal starts, but {name} is already running");
         return Ok(probe_local_host(network)?.without_volatile_disks(error));
     }
-    if system.details()?.compose.is_some() {
+    if system.file().is_some_and(|file| file.compose.is_some()) {
         ensure!(
             config.network != Some(NetworkMode::Proxy),
             "containers cannot use proxies; remove --network"
@@ -64,7 +64,7 @@ pub(super) fn probe(system: &System, config: &RunConfig) -> anyhow::Result<HostC
 
 /// Returns true if all runs of a system use the same servers or the same addresses.
 pub(super) fn concurrent_runs_conflict(system: &System) -> bool {
-    let compose = system.details().ok().and_then(|details| details.compose);
+    let compose = system.file().and_then(|file| file.compose.as_ref());
     system.is_running()
         || compose.is_some_and(|settings| compose::may_fix_its_subnet(&settings.file))
         || SshFleet::of(system).is_ok_and(|survey| survey.is_some())

@@ -8,6 +8,7 @@ pub mod start_notices;
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use futures_util::future::LocalBoxFuture;
@@ -17,7 +18,7 @@ use tribunal_reports::shell_word;
 use tribunal_workload::definition::Protocol;
 use tribunal_world_process::cluster::observer::keep_all_writes;
 use tribunal_world_process::network::PRIVATE_FAULTS;
-use tribunal_world_process::system::file::{ApiSettings, ClientKind, Nodes, Route, StatusChecks};
+use tribunal_world_process::system::file::{ApiSettings, ClientKind, Nodes, StatusChecks};
 use tribunal_world_process::{ClusterConfig, DiskMode, NetworkMode, System, SystemFile, helper};
 
 use super::{BackendDriver, command_for_run_dir, directory_name};
@@ -49,7 +50,7 @@ const BASIC_FAULTS: [FaultKind; 6] = [
 /// Returns the system that `--system` names.
 pub(super) fn parse_system(config: &RunConfig) -> anyhow::Result<System> {
     let disk = config.disk.as_deref().unwrap_or(DiskMode::Volatile.name());
-    let system = System::parse(config.system(), disk, &config.defect)?;
+    let system = System::parse(config.system(), disk, &config.defect, &config.system_files)?;
     crate::config::planted::check_names(&config.defect)?;
     Ok(system)
 }
@@ -58,8 +59,8 @@ pub(super) fn parse_system(config: &RunConfig) -> anyhow::Result<System> {
 fn other_version(system: &System, config: &RunConfig, text: &str) -> anyhow::Result<System> {
     let is_option = system.file().is_some() && text.split_once('=').is_some_and(|(name, _)| !name.contains([':', '/']));
     let other = match is_option {
-        true => system.other_version(&with_other_options(config.system(), text))?,
-        false => system.other_version(text)?,
+        true => system.other_version(&with_other_options(config.system(), text), &config.system_files)?,
+        false => system.other_version(text, &config.system_files)?,
     };
     other.file().map(SystemFile::require_installed).transpose()?;
     Ok(other)
@@ -79,10 +80,8 @@ fn with_other_options(system: &str, options: &str) -> String {
 /// A system file without a `name` is called by its file name, unless that says less than its directory's.
 fn title(system: &System) -> String {
     let file_name = system.file().and_then(|file| {
-        let (path, text) = file.source().ok()?;
-        let is_named = text.parse::<toml::Table>().ok()?.contains_key("name");
-        let name = path.file_name()?.to_str()?;
-        (!is_named && name != "store.toml" && name.ends_with(".toml")).then(|| name.to_owned())
+        let name = file.file_path().file_name()?.to_str()?;
+        (!file.has_key("name") && name != "store.toml" && name.ends_with(".toml")).then(|| name.to_owned())
     });
     file_name.unwrap_or_else(|| format!("{} {}", system.name(), system.version()).trim_end().to_owned())
 }
@@ -91,21 +90,19 @@ impl BackendDriver for System {
     fn traits(&self) -> SystemTraits {
         let mut traits = SystemTraits::new(title(self));
         traits.takes_catchup_entries = self.keeps_entries();
-        traits.network = NetworkMode::of(self);
         traits.can_probe_quorum = true;
         traits.status_checks = StatusChecks::default().for_etcd_api();
         traits.quorum = Some(QuorumPromise::Durable);
-        traits.program = Some(self.program().to_owned());
+        traits.program = self.file().is_none().then(|| self.program().to_owned());
         match self {
             Self::Builtin(store) if store.disk == DiskMode::Volatile => traits.disk = DiskModel::Volatile,
             Self::Builtin(_) | Self::Etcd(_) => {}
             Self::File(file) => {
                 fill_traits_from_file(file, &mut traits);
-                traits.has_membership_table = self.kinds().contains(&FaultKind::MemberReplace);
-                traits.can_add_nodes = traits.has_membership_table && self.require_local_nodes().is_ok();
+                traits.can_add_nodes = file.has_membership() && self.require_local_nodes().is_ok();
             }
         }
-        traits.takes_extra_clients = !traits.is_embedded;
+        traits.takes_extra_clients = !traits.is_embedded();
         traits.promises_progress_on_slow_links = matches!(self, Self::Builtin(_));
         traits.promises_progress_under_partial_partitions = matches!(self, Self::Builtin(_));
         traits
@@ -117,13 +114,12 @@ impl BackendDriver for System {
         };
 
         file.require_installed()?;
-        let extensions = Extensions::load(file, registry)?;
-        let details = file.details()?;
+        let extensions = Extensions::new(file, registry)?;
         extensions.register(registry);
 
         let first_custom = extensions.workload_names().next();
         let first_listed = file.default_workload().map(|workload| workload.name());
-        let of_api = details.api.as_ref().map(|api| api.options.workload.as_str());
+        let of_api = file.client.api.as_ref().map(|api| api.options.workload.as_str());
         let workload = of_api.or(first_listed).or(first_custom);
         let workload = workload.unwrap_or(tribunal_workload::Workload::Register.name());
         config.workload.get_or_insert_with(|| workload.to_owned());
@@ -133,10 +129,10 @@ impl BackendDriver for System {
             config.nemesis.is_none() && config.time_limit.is_none() && config.trigger.is_empty();
 
         // Flags take precedence over the system file.
-        config.nodes = config.nodes.map(|nodes| details.roles.total(nodes)).or(file.count());
-        config.liveness_bound = config.liveness_bound.or(details.timeouts.recovery);
-        config.op_timeout = config.op_timeout.or(details.timeouts.operation);
-        config.max_outage = config.max_outage.or(details.timeouts.outage);
+        config.nodes = config.nodes.map(|nodes| file.roles.total(nodes)).or(file.count());
+        config.liveness_bound = config.liveness_bound.or(file.timeouts.recovery);
+        config.op_timeout = config.op_timeout.or(file.timeouts.operation);
+        config.max_outage = config.max_outage.or(file.timeouts.outage);
         config.nemesis = config.nemesis.take().or_else(|| extensions.nemesis.faults.clone());
 
         if let Some(nodes) = config.nodes {
@@ -190,7 +186,7 @@ impl BackendDriver for System {
                 unfair.insert(FaultKind::OldFiles);
                 // Each client is a process of its own.
                 defaults.concurrency = PerNode::each(2);
-                defaults.prefers_volatile_disk = file.has_volatile_disk();
+                defaults.prefers_volatile_disk = file.has_volatile_disk;
                 defaults.nemesis = "all";
                 defaults.default_faults_within = Some(faults_with_commands.into_iter().chain(BASIC_FAULTS).collect());
             }
@@ -271,7 +267,8 @@ impl BackendDriver for System {
     ) -> anyhow::Result<ClusterConfig> {
         let mut system = self.clone();
         if !options.is_empty() {
-            let varied = System::parse(&with_options(spec.config.system(), options), DiskMode::Real.name(), &[])?;
+            let varied = with_options(spec.config.system(), options);
+            let varied = System::parse(&varied, DiskMode::Real.name(), &[], &spec.config.system_files)?;
 
             // All workers share one build.
             match varied.file().map(|file| &file.build) == self.file().map(|file| &file.build) {
@@ -329,52 +326,36 @@ impl BackendDriver for System {
     }
 }
 
-fn fill_traits_from_file(file: &SystemFile, traits: &mut SystemTraits) {
-    if !matches!(file.client, ClientKind::Etcd(_)) {
+fn fill_traits_from_file(file: &Arc<SystemFile>, traits: &mut SystemTraits) {
+    traits.file = Some(Arc::clone(file));
+    let has_etcd_api = matches!(file.client.kind, ClientKind::Etcd(_));
+    if !has_etcd_api {
         traits.protocol = Protocol::Messages;
     }
-    traits.has_configured_client = true;
-    traits.can_dump_replicas = file.holds.is_some();
-    traits.has_build = file.build.is_some();
-    // The run reports a mistake in the file.
-    let details = file.details().unwrap_or_default();
-    traits.routes_to_leader = details.route == Route::Leader;
-    traits.has_stale_followers = details.has_stale_followers();
-    traits.promises_failover = details.promises_failover();
-    traits.quorum = details.quorum().map(|quorum| match quorum.is_durable() {
-        true => QuorumPromise::Durable,
-        false => QuorumPromise::Replicated,
-    });
-    traits.replicas = details.quorum().and_then(|quorum| quorum.replicas());
-    traits.has_declared_client = details.has_declared_client();
-    traits.has_versions = details.has_versions();
-    traits.start_timeout = details.timeouts.start;
-    traits.is_embedded = details.is_embedded();
-    traits.has_status = details.has_status();
-    traits.status_checks = match file.client {
-        ClientKind::Etcd(_) if !details.has_status_command() => details.status_checks().for_etcd_api(),
-        _ if details.has_status() => details.status_checks(),
-        _ => StatusChecks::NONE,
-    };
-    traits.value_bytes = details.value_bytes();
-    traits.node_names = details.compose.map(|compose| compose.services).unwrap_or_default();
     for (workload, functions) in file.functions() {
         traits.functions.insert(workload.to_string(), functions.clone());
     }
-    for (workload, model) in &file.guarantees {
-        traits.guarantees.insert(workload.to_string(), model.clone());
-    }
-    traits.read_share = details.read_share;
-    traits.leadership = match file.leader.is_some() || traits.has_status {
+
+    traits.quorum = file.quorum.as_ref().map(|quorum| match quorum.is_durable() {
+        true => QuorumPromise::Durable,
+        false => QuorumPromise::Replicated,
+    });
+    traits.status_checks = match file.status {
+        _ if has_etcd_api && !file.has_status_command() => file.status_checks.for_etcd_api(),
+        Some(_) => file.status_checks,
+        None => StatusChecks::NONE,
+    };
+    traits.leadership = match file.leader.is_some() || file.status.is_some() {
         true => Leadership::Named,
         false => Leadership::Unknown,
     };
     traits.replica_comparison = ReplicaComparison::Never;
+
     if let Nodes::Running(_) = file.nodes {
         traits.disk = DiskModel::Unknown;
         traits.may_hold_old_data = true;
     }
-    if let Some(ApiSettings { api, options, .. }) = details.api {
+    if let Some(ApiSettings { api, options, .. }) = file.client.api.clone() {
         traits.use_client(ClientChoice { api, options });
     }
 }

@@ -263,7 +263,7 @@ impl RunCoverage<'_> {
         let (is_required, reason) = match self.spec.system.leadership {
             Leadership::Ignored | Leadership::Unknown => return None,
             // A status need not have a role or a leader.
-            Leadership::Named if self.leaders.is_empty() && self.spec.system.has_status => {
+            Leadership::Named if self.leaders.is_empty() && self.spec.system.has_status() => {
                 (false, "`status` never named a leader; add `role` or `leader` to it")
             }
             // Faults were aimed at a leader that was never known.

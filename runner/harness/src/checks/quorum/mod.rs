@@ -63,7 +63,7 @@ pub(super) fn properties(spec: &RunSpec, probes: Option<&QuorumProbes>, has_evid
     };
 
     // The verdict names a promise of the user's file that this run has left out.
-    let is_promised = spec.system.quorum.is_some() && spec.system.has_configured_client;
+    let is_promised = spec.system.quorum.is_some() && spec.system.has_configured_client();
     let is_left_out = is_promised && spec.config.quorum.is_none() && spec.config.quorum_experiment.is_none();
     let gap = is_left_out
         .then(|| BuiltInProperty::QuorumProbes.property(Assessment::untested("only a default run probes it unasked")));

@@ -36,7 +36,7 @@ pub(super) fn add_properties(
 
     let nodes = Vec::from_iter(seen.progress.iter().flatten().map(|progress| progress.node));
     // A declared status that lacks the fields of a check gets a row that says so.
-    let is_declared = spec.system.has_status && spec.cluster.nodes > 1;
+    let is_declared = spec.system.has_status() && spec.cluster.nodes > 1;
 
     let is_agreement = |one: &Assessed| BuiltInProperty::MembersAgree.matches(one);
     let was_compared = properties.iter().any(is_agreement);
@@ -66,13 +66,13 @@ pub(super) fn add_properties(
         properties.push(property);
     }
 
-    if spec.system.has_status && !seen.is_cut_short {
+    if spec.system.has_status() && !seen.is_cut_short {
         properties.extend(log.missing_statuses_property(&nodes, checks));
     }
 
-    let has_replicas = spec.system.has_configured_client && spec.cluster.nodes > 1;
+    let has_replicas = spec.system.has_configured_client() && spec.cluster.nodes > 1;
     let agreement = properties.iter().find(|one| is_agreement(one)).map(Assessed::verdict);
-    if has_replicas && agreement.map_or(!spec.system.can_dump_replicas, |verdict| verdict == Outcome::Vacuous) {
+    if has_replicas && agreement.map_or(!spec.system.can_dump_replicas(), |verdict| verdict == Outcome::Vacuous) {
         properties.push(never_compared_property());
     }
 }

@@ -11,29 +11,26 @@ mod table_workload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
 use itertools::Itertools as _;
-use schemars::JsonSchema;
-use serde::Deserialize;
-use tribunal_history::names::{UnknownName, with_suggestion};
+use tribunal_history::names::UnknownName;
 use tribunal_workload::Workload as BuiltIn;
 use tribunal_world_process::SystemFile;
-use tribunal_world_process::system::file::{ClientKind, NamedFault, Nodes, Spanned, SystemFileError, Words};
+use tribunal_world_process::system::file::tables::WorkloadTable;
+use tribunal_world_process::system::file::{
+    ClientKind, NamedFault, Nodes, Spanned, SpannedError, SystemFileError, Words,
+};
 
 use self::command_check::CommandCheck;
 use self::command_fault::CommandFault;
 use self::command_workload::CommandWorkload;
 use self::logs::LogRules;
-use self::table_workload::{OperationTable, TableWorkload};
+use self::table_workload::TableWorkload;
 use crate::config::nemesis::tables::NemesisTables;
-use crate::config::resolve::ignored::FileKeys;
+use crate::config::search_table::SearchTable;
 use crate::config::{Check, CheckResult, ExternalModel, Registry};
-
-/// The position and the text of an error.
-pub(crate) type SpannedError = (Range<usize>, String);
 
 /// The extensions in a system file.
 #[derive(Clone, Default)]
@@ -47,11 +44,11 @@ pub struct Extensions {
     /// Messages of the assertions that a run must exercise.
     required_assertions: Vec<String>,
     pub nemesis: NemesisTables,
-    pub search: crate::config::search_table::SearchTable,
+    pub search: SearchTable,
     /// The faults that the file defines under its own names.
     pub faults: BTreeMap<String, NamedFault>,
-    /// All keys of the file, for warnings about those without an effect.
-    pub keys: FileKeys,
+    /// The name of a check that applies only to workloads which the file's client does not support.
+    unreachable_check: Option<String>,
 }
 
 #[derive(Clone)]
@@ -60,111 +57,30 @@ enum CustomWorkload {
     Command(CommandWorkload),
 }
 
-/// The file as written. The process world reads the other keys, and rejects unknown ones.
-#[derive(Deserialize, JsonSchema)]
-pub(crate) struct Document {
-    /// A program that implements your own model. It replaces the built-in specification for every workload that has no
-    /// model of its own.
-    model: Option<Spanned<Words>>,
-    /// Your own workload, which `--workload NAME` selects. If NAME is a built-in workload, the only key allowed is
-    /// `model`.
-    #[serde(default)]
-    workload: BTreeMap<Spanned<String>, WorkloadTable>,
-    /// Your own check, which is a program that reads the history.
-    #[serde(default)]
-    check: BTreeMap<Spanned<String>, CheckTable>,
-    /// Regular expressions that the logs of the nodes must or must not match.
-    logs: Option<Spanned<LogsTable>>,
-    /// Settings for assertions that the nodes make with an Antithesis SDK.
-    assertions: Option<Spanned<AssertionsTable>>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct WorkloadTable {
-    /// The operations that clients choose from at random. Set either this or `command`.
-    operations: Option<Spanned<Vec<Spanned<OperationTable>>>>,
-    /// A program that prints the operations, one JSON object per line. It can use the placeholders `{seed}` and
-    /// `{count}`.
-    command: Option<Spanned<Words>>,
-    /// The types of operations that change nothing. If one times out, it counts as failed, not indeterminate.
-    #[serde(default)]
-    reads: Vec<String>,
-    /// Operations that one client runs before the workload starts.
-    #[serde(default)]
-    setup: Vec<Spanned<OperationTable>>,
-    /// Operations that are sent through every node after the faults are repaired.
-    #[serde(default, rename = "final")]
-    last: Vec<Spanned<OperationTable>>,
-    /// A program that implements the model for this workload. Default: the top-level `model`.
-    model: Option<Spanned<Words>>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct CheckTable {
-    /// The program that checks the history.
-    command: Spanned<Words>,
-    /// What the check verifies, as shown in reports. Default: its name.
-    about: Option<String>,
-    /// The workloads that the check applies to. Default: all.
-    #[serde(default)]
-    workloads: Vec<Spanned<String>>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct LogsTable {
-    /// A log line that matches one of these is a violation.
-    #[serde(default)]
-    never: Vec<Spanned<String>>,
-    /// Each of these must match a line of some node, or the run has insufficient coverage.
-    #[serde(default)]
-    at_least_once: Vec<Spanned<String>>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct AssertionsTable {
-    /// The messages of assertions that a run must exercise, or it has insufficient coverage.
-    require: Vec<String>,
-}
-
 impl Extensions {
-    /// Reads the extensions of a system file. Its triggers can start its own faults and those in `registry`.
-    pub fn load(file: &SystemFile, registry: &Registry) -> Result<Self, SystemFileError> {
-        let faults = file.details()?.named_faults;
+    /// Checks the extensions of a system file. Its triggers can start its own faults and those in `registry`.
+    pub fn new(file: &SystemFile, registry: &Registry) -> Result<Self, SystemFileError> {
         let mut custom = registry.faults().custom_names();
-        custom.extend(faults.keys().map(String::as_str));
-        let extensions = Self::parse(file, &SystemFile::text(&file.path)?, &custom)?;
-        let keys = FileKeys::load(file)?;
-        Ok(Self {
-            faults,
-            keys,
-            ..extensions
-        })
+        custom.extend(file.named_faults.keys().map(String::as_str));
+
+        let check = || -> Result<Self, SpannedError> {
+            let programs = Self::with_workloads_and_checks(file)?;
+            Ok(Self {
+                nemesis: NemesisTables::new(file, &custom)?,
+                search: SearchTable::new(&file.tables, &custom)?,
+                faults: file.named_faults.clone(),
+                ..programs
+            })
+        };
+        check().map_err(|(span, message)| file.error_at(span.start, message))
     }
 
-    pub(crate) fn parse(file: &SystemFile, text: &str, custom_faults: &[&str]) -> Result<Self, SystemFileError> {
-        let document = toml::from_str::<Document>(text).map_err(|error| {
-            (
-                error.span().unwrap_or_default(),
-                with_suggestion(&error.message().replace('\n', "; ")),
-            )
-        });
-        let extensions = document.and_then(|document| Self::from_toml(file, document));
-        let mut extensions =
-            extensions.map_err(|(span, message)| SystemFileError::at(&file.path, text, span.start, message))?;
-        extensions.nemesis = NemesisTables::parse(&file.path, text, custom_faults)?;
-        extensions.search = crate::config::search_table::SearchTable::parse(&file.path, text, custom_faults)?;
-        Ok(extensions)
-    }
-
-    fn from_toml(file: &SystemFile, document: Document) -> Result<Self, SpannedError> {
+    fn with_workloads_and_checks(file: &SystemFile) -> Result<Self, SpannedError> {
+        let tables = file.tables.clone();
         let mut extensions = Self::default();
-        let mut models = vec![(None, document.model)];
+        let mut models = vec![(None, tables.model)];
         // The first workload in the file is the default one.
-        let mut workloads = Vec::from_iter(document.workload);
+        let mut workloads = Vec::from_iter(tables.workload);
         workloads.sort_by_key(|(name, _)| name.span().start);
         for (name, mut table) in workloads {
             models.push((Some(name.get_ref().clone()), table.model.take()));
@@ -176,7 +92,7 @@ impl Extensions {
                 extensions.models.insert(workload, Arc::new(model));
             }
         }
-        for (name, table) in document.check {
+        for (name, table) in tables.check {
             validate_name(&name)?;
             for workload in &table.workloads {
                 let named = workload.get_ref();
@@ -192,21 +108,26 @@ impl Extensions {
                 parse_command(table.command)?,
                 &file.folder,
             );
-            let workloads = table.workloads.into_iter().map(Spanned::into_inner).collect();
+            let workloads = Vec::from_iter(table.workloads.into_iter().map(Spanned::into_inner));
+            if !workloads.is_empty() && !workloads.iter().any(|name| file.may_run(name)) {
+                extensions
+                    .unreachable_check
+                    .get_or_insert_with(|| check.name().to_owned());
+            }
             extensions.checks.push((Arc::new(check), workloads));
         }
         let spans = [
-            document.logs.as_ref().map(Spanned::span),
-            document.assertions.as_ref().map(Spanned::span),
+            tables.logs.as_ref().map(Spanned::span),
+            tables.assertions.as_ref().map(Spanned::span),
         ];
         if let (Some(span), Nodes::Running(_)) = (spans.into_iter().flatten().next(), &file.nodes) {
             let message = "Tribunal collects logs and assertions only from nodes that it starts; remove this table";
             return Err((span, message.to_owned()));
         }
-        if let Some(logs) = document.logs.map(Spanned::into_inner) {
+        if let Some(logs) = tables.logs.map(Spanned::into_inner) {
             extensions.logs = LogRules::new(&logs.never, &logs.at_least_once)?;
         }
-        extensions.required_assertions = document
+        extensions.required_assertions = tables
             .assertions
             .map_or_else(Vec::new, |table| table.into_inner().require);
         Ok(extensions)
@@ -261,9 +182,7 @@ impl Extensions {
 
     /// Returns the name of a check that applies only to workloads which the file's client does not support.
     pub(crate) fn unreachable_check(&self) -> Option<&str> {
-        let can_run = |names: &[String]| names.is_empty() || names.iter().any(|name| self.keys.may_run(name));
-        let (check, _) = self.checks.iter().find(|(_, workloads)| !can_run(workloads))?;
-        Some(check.name())
+        self.unreachable_check.as_deref()
     }
 
     /// Returns true if the file adds nothing to a run of this workload.
@@ -325,8 +244,7 @@ fn parse_custom_workload(
             false => mistake("a built-in workload has this name; choose another one, or set only `model`"),
         };
     }
-    let is_declared = file.details().is_ok_and(|details| details.has_declared_client());
-    if is_declared || matches!(file.client, ClientKind::Etcd(_)) {
+    if file.client.is_declared() || matches!(file.client.kind, ClientKind::Etcd(_)) {
         return mistake("your own workload needs a table [client] with a `command`");
     }
     let base = table_workload::WorkloadBase::new(name.get_ref(), table.reads, table.setup, table.last)?;

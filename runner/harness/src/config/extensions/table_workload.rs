@@ -3,33 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value as Json;
 use tribunal_history::Value;
 use tribunal_workload::{Draw, MessageWorkload, Request};
 use tribunal_world_process::system::file::Spanned;
+use tribunal_world_process::system::file::tables::OperationTable;
 
 use super::SpannedError;
 use crate::support::threads::lock;
 
 /// Maximum weight of an operation, so that the sum over a file of a megabyte fits in 32 bits.
 const WEIGHT_MAX: u32 = 10_000;
-
-/// One operation, as written.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct OperationTable {
-    /// The type of the request that the client receives.
-    #[serde(rename = "type")]
-    function: String,
-    /// How often the operation is chosen, relative to the others, up to 10,000. Default: 1.
-    weight: Option<Spanned<u32>>,
-    /// The fields of the request. Each is a constant, `{ unique = true }`, `{ range = [1, 9] }`, `{ choice = ["a", "b"]
-    /// }`, or `{ last = "TYPE.FIELD" }` for a field of an earlier response.
-    #[serde(default)]
-    args: BTreeMap<Spanned<String>, Spanned<Json>>,
-}
 
 /// What all workloads of a system file have, however their operations are generated.
 #[derive(Clone)]

@@ -31,7 +31,7 @@ fn parse(tables: &str) -> Result<Extensions, String> {
     let path = Path::new("store.toml");
     let text = format!("{HEAD}{tables}");
     let file = SystemFile::parse(path, Path::new("/toy/store.toml"), &text).map_err(|error| error.to_string())?;
-    Extensions::parse(&file, &text, &[]).map_err(|error| error.to_string())
+    Extensions::new(&file, &Registry::default()).map_err(|error| error.to_string())
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! The faults that a run plans: its schedule, sequences, exclusions and triggers.
 
-pub mod moves;
 pub(crate) mod pauses;
 pub mod schedule;
 pub mod tables;

@@ -7,26 +7,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use tribunal_history::names::{UnknownName, with_suggestion};
 use tribunal_history::{Direction, FaultKind};
 use tribunal_nemesis::sequence::{Parameter, Role, Sequence, SequenceStep};
-use tribunal_nemesis::{Exclusion, OVERLAP_MAX, Plan, Script};
-use tribunal_world_process::system::file::{Spanned, SystemFileError};
-
-use crate::config::nemesis::moves::MoveTable;
-use crate::config::nemesis::trigger::{Event, Trigger};
 use tribunal_nemesis::walk::{self, plan::Move};
+use tribunal_nemesis::{Exclusion, OVERLAP_MAX, Plan, Script};
+use tribunal_world_process::system::file::tables::{SequenceTable, StepTable};
+use tribunal_world_process::system::file::{Spanned, SpannedError, SystemFile, SystemFileError};
+
+use crate::config::nemesis::trigger::{Event, Trigger};
 
 /// Largest size of a sequence file, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Longest time in a sequence, in milliseconds: one year, which also bounds clock jumps.
 const TIME_MAX_MS: u64 = 365 * 86_400_000;
-
-/// The position and the text of an error.
-type SpannedError = (Range<usize>, String);
 
 /// An invalid value in a step.
 #[derive(Debug, thiserror::Error)]
@@ -43,76 +38,6 @@ enum ValueError {
 
 /// A parameter with its key and its position.
 type KeyedParameter = (&'static str, Range<usize>, Parameter);
-
-/// The keys of a system file that this module reads.
-#[derive(Deserialize, JsonSchema)]
-pub(crate) struct Document {
-    #[serde(default)]
-    nemesis: NemesisTable,
-    /// Faults in a fixed order, repeated in rounds. `--nemesis NAME` selects the sequence.
-    #[serde(default)]
-    sequence: BTreeMap<Spanned<String>, SequenceTable>,
-}
-
-/// The faults of a run with this system, unless flags say otherwise.
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct NemesisTable {
-    /// The faults to inject, as in `--nemesis`. Default: kills, pauses, isolations, `link-delay`, and the file's own.
-    faults: Option<Vec<String>>,
-    /// The largest number of simultaneous faults, from 1 to 4, as in `--overlap`. Default: 1.
-    overlap: Option<Spanned<u16>>,
-    /// Targets that faults must avoid, such as `kill:all`. `--exclude` adds to them. Default: none.
-    #[serde(default)]
-    exclude: Vec<Spanned<String>>,
-    /// Faults that start on events, such as `kill before rename *.snap`. `--trigger` replaces them. Default: none.
-    #[serde(default)]
-    triggers: Vec<Spanned<String>>,
-}
-
-/// Faults in a fixed order, repeated in rounds. `--nemesis NAME` selects the sequence.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct SequenceTable {
-    /// The steps of one round.
-    steps: Spanned<Vec<StepTable>>,
-    /// The time without faults between two rounds, or a range such as `1s..3s`. Default: `2s`.
-    rest: Option<Spanned<String>>,
-    /// The moves that a `majority-walk` step repeats, with an audit after the last one. Default: the seed chooses them.
-    #[serde(default)]
-    moves: Vec<Spanned<MoveTable>>,
-}
-
-/// One fault of a sequence. The seed chooses the parameters that you leave out.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct StepTable {
-    /// A kind of fault, or the name of one of your own.
-    fault: Spanned<String>,
-    /// `leader`, `follower`, `follower 2`, `majority`, `all`, `restarted`, `random`, nodes such as `n1,n2`, or
-    /// `step 1` for the nodes that an earlier step hit. Default: as in a random schedule.
-    target: Option<Spanned<String>>,
-    /// The start within the round, or a range such as `0s..500ms`. Default: the end of the previous step.
-    at: Option<Spanned<String>>,
-    /// An event that the step waits for, such as `before rename *.snap` or `on restart`. The target `triggered` is the
-    /// node on which it occurred. Default: none.
-    when: Option<Spanned<String>>,
-    /// The duration, or a range. Default: `2s`.
-    #[serde(rename = "for")]
-    duration: Option<Spanned<String>>,
-    /// For a link fault on one link: the node that receives. `target` is the node that sends.
-    to: Option<Spanned<String>>,
-    /// For link faults and `isolate-clients`: `both`, `inbound` or `outbound`. Default: `both`.
-    direction: Option<Spanned<String>>,
-    /// The share of messages, disk operations or time that the fault affects; for `truncate-file`, the share that remains.
-    percent: Option<Spanned<u32>>,
-    /// For `link-delay`, `link-reorder` and `slow-sync`: the delay, or a range.
-    delay: Option<Spanned<String>>,
-    /// For `link-slow`: bytes per second.
-    bandwidth: Option<Spanned<u64>>,
-    /// For `clock-jump` and `wall-clock-jump`: the distance, such as `30s`. The wall clock can also go back, as in `-1h`.
-    by: Option<Spanned<String>>,
-}
 
 /// The checked tables of a system file.
 #[derive(Clone, Debug, Default)]
@@ -136,60 +61,35 @@ pub struct SequenceFile {
     offsets: Vec<usize>,
 }
 
-/// Parses `text` as a `T` and checks it.
-pub(crate) fn parse<T: for<'a> Deserialize<'a>, R>(
-    path: &Path,
-    text: &str,
-    check: impl FnOnce(T) -> Result<R, SpannedError>,
-) -> Result<R, SystemFileError> {
-    let table = toml::from_str::<T>(text);
-    let table = table.map_err(|error| {
-        (
-            error.span().unwrap_or_default(),
-            with_suggestion(&error.message().replace('\n', "; ")),
-        )
-    });
-    let checked = table.and_then(check);
-    checked.map_err(|(span, message)| SystemFileError::at(path, text, span.start, message))
-}
-
 impl NemesisTables {
-    /// Parses the tables in the text of a system file. Triggers can start the `custom` faults.
-    pub(crate) fn parse(path: &Path, text: &str, custom: &[&str]) -> Result<Self, SystemFileError> {
-        parse(path, text, |Document { nemesis, sequence }| {
-            let mut sequences = BTreeMap::new();
-            let text = Arc::from(text);
-            for (name, table) in sequence {
-                let span = name.span();
-                let name = name.into_inner();
-                let is_kind =
-                    |kind: &FaultKind| [kind.stored_name(), kind.group(), "all", "none"].contains(&name.as_str());
-                if FaultKind::ALL.iter().any(is_kind) || Script::named(&name).is_some() || name.contains(',') {
-                    return Err((
-                        span,
-                        format!("--nemesis {name:?} already has a meaning; choose another name"),
-                    ));
-                }
-                sequences.insert(name, table.into_sequence_file(path, &text)?);
+    /// Checks the tables of a system file. Triggers can start the `custom` faults.
+    pub(crate) fn new(file: &SystemFile, custom: &[&str]) -> Result<Self, SpannedError> {
+        let mut sequences = BTreeMap::new();
+        let text = Arc::from(file.text());
+        for (key, table) in &file.tables.sequence {
+            let name = key.get_ref();
+            let is_kind = |kind: &FaultKind| [kind.stored_name(), kind.group(), "all", "none"].contains(&name.as_str());
+            if FaultKind::ALL.iter().any(is_kind) || Script::named(name).is_some() || name.contains(',') {
+                let message = format!("--nemesis {name:?} already has a meaning; choose another name");
+                return Err((key.span(), message));
             }
-            let exclusions = nemesis.exclude.iter().map(|text| parse_spanned(text, str::parse));
-            Ok(Self {
-                faults: nemesis.faults.map(|names| match names.is_empty() {
-                    true => "none".to_owned(),
-                    false => names.join(","),
-                }),
-                overlap: nemesis
-                    .overlap
-                    .map(|most| check_range(&most, 1..=OVERLAP_MAX))
-                    .transpose()?,
-                exclusions: exclusions.collect::<Result<_, _>>()?,
-                triggers: nemesis
-                    .triggers
-                    .iter()
-                    .map(|text| parse_spanned(text, |text| Trigger::parse(text, custom)))
-                    .collect::<Result<_, _>>()?,
-                sequences,
-            })
+            sequences.insert(name.clone(), check_sequence(table, &file.path, &text)?);
+        }
+
+        let nemesis = &file.tables.nemesis;
+        let overlap = nemesis.overlap.as_ref().map(|most| check_range(most, 1..=OVERLAP_MAX));
+        let exclusions = nemesis.exclude.iter().map(|text| parse_spanned(text, str::parse));
+        let triggers = nemesis.triggers.iter();
+        let triggers = triggers.map(|text| parse_spanned(text, |text| Trigger::parse(text, custom)));
+        Ok(Self {
+            faults: nemesis.faults.as_ref().map(|names| match names.is_empty() {
+                true => "none".to_owned(),
+                false => names.join(","),
+            }),
+            overlap: overlap.transpose()?,
+            exclusions: exclusions.collect::<Result<_, _>>()?,
+            triggers: triggers.collect::<Result<_, _>>()?,
+            sequences,
         })
     }
 }
@@ -211,9 +111,12 @@ impl SequenceFile {
     }
 
     pub(super) fn parse(path: &Path, text: &str) -> Result<Self, SystemFileError> {
-        parse(path, text, |table: SequenceTable| {
-            table.into_sequence_file(path, &Arc::from(text))
-        })
+        let table = toml::from_str::<SequenceTable>(text).map_err(|error| {
+            let message = with_suggestion(&error.message().replace('\n', "; "));
+            (error.span().unwrap_or_default(), message)
+        });
+        let checked = table.and_then(|table| check_sequence(&table, path, &Arc::from(text)));
+        checked.map_err(|(span, message)| SystemFileError::at(path, text, span.start, message))
     }
 
     /// Returns the names of its faults, as a value of `--nemesis`.
@@ -262,140 +165,133 @@ pub(crate) fn unknown_fault_message(name: &str, known: &[&str]) -> String {
     UnknownName::new("fault", name, known).listed_as("faults").to_string()
 }
 
-impl SequenceTable {
-    fn into_sequence_file(self, path: &Path, text: &Arc<str>) -> Result<SequenceFile, SpannedError> {
-        if self.steps.get_ref().is_empty() {
-            let example = "add a step, such as { fault = \"kill\", target = \"leader\" }";
-            return Err((self.steps.span(), format!("the sequence is empty; {example}")));
-        }
-        let tables = self.steps.into_inner();
-        let steps = tables
-            .iter()
-            .enumerate()
-            .map(|(index, table)| table.to_sequence_step(index));
-        let mut sequence = Sequence::new(steps.collect::<Result<_, _>>()?);
-        if let Some(rest) = &self.rest {
-            sequence.rest_ms = parse_spanned(rest, parse_duration_range_ms)?;
-        }
-        if let Some(first) = self
-            .moves
-            .first()
-            .filter(|_| !sequence.steps.iter().any(|step| step.fault == walk::NAME))
-        {
-            let example = format!("{{ fault = \"{}\", for = \"20s\" }}", walk::NAME);
-            return Err((first.span(), format!("`moves` need a walk; add the step {example}")));
-        }
-        let moves = self.moves.iter().map(|table| {
-            let checked = table.get_ref().to_move();
-            checked.map_err(|error| (table.span(), error.to_string()))
-        });
-        Ok(SequenceFile {
-            sequence,
-            moves: moves.collect::<Result<_, _>>()?,
-            path: path.to_owned(),
-            text: Arc::clone(text),
-            offsets: tables.iter().map(|table| table.fault.span().start).collect(),
-        })
+fn check_sequence(written: &SequenceTable, path: &Path, text: &Arc<str>) -> Result<SequenceFile, SpannedError> {
+    if written.steps.get_ref().is_empty() {
+        let example = "add a step, such as { fault = \"kill\", target = \"leader\" }";
+        return Err((written.steps.span(), format!("the sequence is empty; {example}")));
     }
+    let tables = written.steps.get_ref();
+    let steps = tables.iter().enumerate().map(|(index, table)| check_step(table, index));
+    let mut sequence = Sequence::new(steps.collect::<Result<_, _>>()?);
+    if let Some(rest) = &written.rest {
+        sequence.rest_ms = parse_spanned(rest, parse_duration_range_ms)?;
+    }
+    if let Some(first) = written
+        .moves
+        .first()
+        .filter(|_| !sequence.steps.iter().any(|step| step.fault == walk::NAME))
+    {
+        let example = format!("{{ fault = \"{}\", for = \"20s\" }}", walk::NAME);
+        return Err((first.span(), format!("`moves` need a walk; add the step {example}")));
+    }
+    let moves = written.moves.iter().map(|table| {
+        let checked = table.get_ref().to_move();
+        checked.map_err(|error| (table.span(), error.to_string()))
+    });
+    Ok(SequenceFile {
+        sequence,
+        moves: moves.collect::<Result<_, _>>()?,
+        path: path.to_owned(),
+        text: Arc::clone(text),
+        offsets: tables.iter().map(|table| table.fault.span().start).collect(),
+    })
 }
 
-impl StepTable {
-    /// Checks the step that follows `index` others.
-    fn to_sequence_step(&self, index: usize) -> Result<SequenceStep, SpannedError> {
-        let mut step = SequenceStep::new(self.fault.get_ref().clone());
-        if let Some(target) = &self.target {
-            let role = parse_spanned(target, str::parse)?;
-            if step.has_fixed_target() {
-                let reason = "damage stays on one minority of the nodes, and a new member is a spare node";
-                return Err((target.span(), format!("remove the target of {}: {reason}", step.fault)));
-            }
-            if matches!(role, Role::Step(number) if number > index) {
-                let message = format!("this is step {}; only an earlier step can be its target", index + 1);
-                return Err((target.span(), message));
-            }
-            if role == Role::Triggered && self.when.is_none() {
-                return Err((target.span(), "this target needs an event; add `when`".to_owned()));
-            }
-            step.target = Some(role);
+/// Checks the step that follows `index` others.
+fn check_step(table: &StepTable, index: usize) -> Result<SequenceStep, SpannedError> {
+    let mut step = SequenceStep::new(table.fault.get_ref().clone());
+    if let Some(target) = &table.target {
+        let role = parse_spanned(target, str::parse)?;
+        if step.has_fixed_target() {
+            let reason = "damage stays on one minority of the nodes, and a new member is a spare node";
+            return Err((target.span(), format!("remove the target of {}: {reason}", step.fault)));
         }
-        if let Some(when) = &self.when {
-            step.trigger = Some(parse_spanned(when, str::parse::<Event>)?.to_string());
+        if matches!(role, Role::Step(number) if number > index) {
+            let message = format!("this is step {}; only an earlier step can be its target", index + 1);
+            return Err((target.span(), message));
         }
-        step.at_ms = self
-            .at
+        if role == Role::Triggered && table.when.is_none() {
+            return Err((target.span(), "this target needs an event; add `when`".to_owned()));
+        }
+        step.target = Some(role);
+    }
+    if let Some(when) = &table.when {
+        step.trigger = Some(parse_spanned(when, str::parse::<Event>)?.to_string());
+    }
+    step.at_ms = table
+        .at
+        .as_ref()
+        .map(|at| parse_spanned(at, parse_duration_range_ms))
+        .transpose()?;
+    if let Some(duration) = &table.duration {
+        step.duration_ms = parse_spanned(duration, parse_duration_range_ms)?;
+    }
+    for (key, span, parameter) in step_parameters(table)? {
+        if !step.accepts(&parameter) {
+            return Err((
+                span,
+                format!("this `{key}` does not apply to {}; remove it", step.fault),
+            ));
+        }
+        step.parameters.push(parameter);
+    }
+    if let Some(to) = &table.to {
+        let is_one = |role: &Role| match role {
+            Role::Nodes(nodes) => nodes.len() == 1,
+            other => !matches!(other, Role::Majority | Role::All),
+        };
+        let receiver = parse_spanned(to, str::parse)?;
+        let has_sender = step
+            .target
             .as_ref()
-            .map(|at| parse_spanned(at, parse_duration_range_ms))
-            .transpose()?;
-        if let Some(duration) = &self.duration {
-            step.duration_ms = parse_spanned(duration, parse_duration_range_ms)?;
+            .is_some_and(|role| is_one(role) && *role != receiver);
+        if !has_sender || !is_one(&receiver) || matches!(receiver, Role::Step(_) | Role::Random | Role::Triggered) {
+            let message = "a link needs two different nodes, such as target = \"leader\" and to = \"follower\"";
+            return Err((to.span(), message.to_owned()));
         }
-        for (key, span, parameter) in self.parameters()? {
-            if !step.accepts(&parameter) {
-                return Err((
-                    span,
-                    format!("this `{key}` does not apply to {}; remove it", step.fault),
-                ));
-            }
-            step.parameters.push(parameter);
+        if let Some(direction) = &table.direction {
+            return Err((direction.span(), "`to` sets the direction; remove this key".to_owned()));
         }
-        if let Some(to) = &self.to {
-            let is_one = |role: &Role| match role {
-                Role::Nodes(nodes) => nodes.len() == 1,
-                other => !matches!(other, Role::Majority | Role::All),
-            };
-            let receiver = parse_spanned(to, str::parse)?;
-            let has_sender = step
-                .target
-                .as_ref()
-                .is_some_and(|role| is_one(role) && *role != receiver);
-            if !has_sender || !is_one(&receiver) || matches!(receiver, Role::Step(_) | Role::Random | Role::Triggered) {
-                let message = "a link needs two different nodes, such as target = \"leader\" and to = \"follower\"";
-                return Err((to.span(), message.to_owned()));
-            }
-            if let Some(direction) = &self.direction {
-                return Err((direction.span(), "`to` sets the direction; remove this key".to_owned()));
-            }
-        }
-        Ok(step)
     }
+    Ok(step)
+}
 
-    fn parameters(&self) -> Result<Vec<KeyedParameter>, SpannedError> {
-        type Parser = fn(&str) -> Result<Parameter, ValueError>;
-        let texts: [(_, _, Parser); 4] = [
-            ("direction", &self.direction, parse_direction),
-            ("to", &self.to, |text| {
-                text.parse().map(Parameter::To).map_err(ValueError::Target)
-            }),
-            ("delay", &self.delay, |text| {
-                parse_duration_range_ms(text).map(Parameter::Delay)
-            }),
-            ("by", &self.by, |text| match text.strip_prefix('-') {
-                Some(text) => parse_duration_ms(text).map(|ms| Parameter::By(-ms.cast_signed())),
-                None => parse_duration_ms(text).map(|ms| Parameter::By(ms.cast_signed())),
-            }),
-        ];
-        let mut all = Vec::new();
-        for (key, text, parser) in texts {
-            if let Some(text) = text {
-                all.push((key, text.span(), parse_spanned(text, parser)?));
-            }
+fn step_parameters(table: &StepTable) -> Result<Vec<KeyedParameter>, SpannedError> {
+    type Parser = fn(&str) -> Result<Parameter, ValueError>;
+    let texts: [(_, _, Parser); 4] = [
+        ("direction", &table.direction, parse_direction),
+        ("to", &table.to, |text| {
+            text.parse().map(Parameter::To).map_err(ValueError::Target)
+        }),
+        ("delay", &table.delay, |text| {
+            parse_duration_range_ms(text).map(Parameter::Delay)
+        }),
+        ("by", &table.by, |text| match text.strip_prefix('-') {
+            Some(text) => parse_duration_ms(text).map(|ms| Parameter::By(-ms.cast_signed())),
+            None => parse_duration_ms(text).map(|ms| Parameter::By(ms.cast_signed())),
+        }),
+    ];
+    let mut all = Vec::new();
+    for (key, text, parser) in texts {
+        if let Some(text) = text {
+            all.push((key, text.span(), parse_spanned(text, parser)?));
         }
-        if let Some(percent) = &self.percent {
-            all.push((
-                "percent",
-                percent.span(),
-                Parameter::Percent(check_range(percent, 0..=100)?),
-            ));
-        }
-        if let Some(rate) = &self.bandwidth {
-            all.push((
-                "bandwidth",
-                rate.span(),
-                Parameter::Bandwidth(check_range(rate, 1..=1 << 40)?),
-            ));
-        }
-        Ok(all)
     }
+    if let Some(percent) = &table.percent {
+        all.push((
+            "percent",
+            percent.span(),
+            Parameter::Percent(check_range(percent, 0..=100)?),
+        ));
+    }
+    if let Some(rate) = &table.bandwidth {
+        all.push((
+            "bandwidth",
+            rate.span(),
+            Parameter::Bandwidth(check_range(rate, 1..=1 << 40)?),
+        ));
+    }
+    Ok(all)
 }
 
 fn parse_spanned<T, E: ToString>(

@@ -6,6 +6,7 @@ use std::path::Path;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use tribunal_history::{Fault, LinkEffect, Select};
+use tribunal_world_process::SystemFile;
 
 use super::tables::{NemesisTables, SequenceFile};
 use crate::backend::Test;
@@ -127,7 +128,9 @@ fn corrupt_sequence_is_rejected_or_yields_schedule() {
             start..start + rng.random_range(0..3),
             pieces.choose(rng).expect("a piece"),
         );
-        let _ = NemesisTables::parse(Path::new("s.toml"), &format!("[sequence.s]\n{text}"), &[]);
+        let system = format!("node.command = 'server'\n[sequence.s]\n{text}");
+        let system = SystemFile::parse("s.toml".as_ref(), "/s.toml".as_ref(), &system);
+        let _ = system.map(|system| NemesisTables::new(&system, &[]));
         if let Ok(file) = SequenceFile::parse(Path::new("s.toml"), &text) {
             let steps = file.sequence.draw(&plan).schedule.steps;
             assert!(steps.iter().all(|step| step.at_ms + step.duration_ms <= 19_000));

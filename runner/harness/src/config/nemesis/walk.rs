@@ -70,7 +70,7 @@ impl RunSpec {
 
     /// Returns true if a client is only a connection, and needs no process on either side.
     pub fn has_cheap_clients(&self) -> bool {
-        self.system.has_declared_client || self.clients.factory.protocol() == Protocol::Etcd
+        self.system.has_declared_client() || self.clients.factory.protocol() == Protocol::Etcd
     }
 
     /// All limits are zero if the run has no walk, or only its ordinary clients.
@@ -89,7 +89,7 @@ impl RunSpec {
     /// Returns true if the walk's clients would use a set, if the system file had one.
     pub(crate) fn could_have_set_beside_walk(&self) -> bool {
         let system = &self.system;
-        let is_own_client = system.has_configured_client && system.built_in_client.is_none();
+        let is_own_client = system.has_configured_client();
         let is_linearizable = |model: Consistency| model == Consistency::Linearizable;
         is_own_client
             && self.clients.factory.protocol() == Protocol::Messages
@@ -101,8 +101,7 @@ impl RunSpec {
     pub(crate) fn has_set_beside_walk(&self) -> bool {
         let promises_less = self
             .system
-            .guarantees
-            .get("set")
+            .guarantee("set")
             .is_some_and(|model| model != "linearizable");
         self.could_have_set_beside_walk() && self.system.functions.contains_key("set") && !promises_less
     }

@@ -54,12 +54,12 @@ pub(crate) fn restrict_settings(config: &mut RunConfig, system: &SystemTraits) -
 
     let nodes = *config.nodes.get_or_insert(1);
     let clients = config.concurrency.get_or_insert(match nodes {
-        _ if system.is_embedded => PerNode::all(1),
+        _ if system.is_embedded() => PerNode::all(1),
         1 => PerNode::all(4),
         _ => PerNode::each(2),
     });
     ensure!(
-        !system.is_embedded || nodes == 1 && clients.resolve(1) == 1,
+        !system.is_embedded() || nodes == 1 && clients.resolve(1) == 1,
         "the crash test of an embedded engine has one node and one client; remove --nodes and --concurrency"
     );
 
@@ -67,7 +67,7 @@ pub(crate) fn restrict_settings(config: &mut RunConfig, system: &SystemTraits) -
     config.election_timeout.get_or_insert(heartbeat * 5);
 
     // Nodes store the addresses of their peers, and only the private network has the same ones when a state is repeated.
-    if nodes > 1 && system.network.is_none() {
+    if nodes > 1 && !system.declares(|file| file.network.is_some()) {
         config.network.get_or_insert(NetworkMode::Auto);
     }
     Ok(())

@@ -218,7 +218,7 @@ pub(crate) fn resolve(
     spec.clients.reads_followers = spec.takes_extra_clients()
         && spec.cluster.nodes > 1
         && profile.can_read_after_write
-        && !spec.system.has_stale_followers;
+        && !spec.system.has_stale_followers();
     limits::finish(&mut spec, &given_limits);
 
     record_resolved_defaults(&mut spec, defaults);
@@ -399,7 +399,7 @@ fn select_client(
         // Without a system file, replicas are compared through the client.
         ensure!(
             system.protocol == Protocol::Messages
-                || system.has_configured_client
+                || system.has_configured_client()
                 || client.protocol() == Protocol::Etcd,
             "the client {name} does not use etcd's API, so it needs a system file"
         );
@@ -413,11 +413,11 @@ fn select_client(
     } else if workload.profile().is_built_in {
         // A system file lists the functions of built-in workloads only.
         capabilities.require(BackendFeature::BuiltInWorkloads)?;
-        if let Some(file) = system.program.as_ref().filter(|_| system.has_configured_client) {
+        if let Some(file) = &system.file {
             ensure!(
                 system.functions.contains_key(workload_name),
                 "the client in {} does not support the workload {workload_name}; it supports: {}",
-                file.display(),
+                file.file_path().display(),
                 system.functions.keys().join(", ")
             );
         }
@@ -468,7 +468,7 @@ fn resolve_guarantee<'a>(
 ) -> anyhow::Result<(Option<&'a str>, Option<Consistency>)> {
     let own = workload.specification();
     let workload = workload.name();
-    let (source, name) = match (&config.consistency, system.guarantees.get(workload)) {
+    let (source, name) = match (config.consistency.as_deref(), system.guarantee(workload)) {
         (Some(name), _) => ("--consistency".to_owned(), name),
         (None, Some(name)) => (format!("guarantees.{workload}"), name),
         (None, None) => return Ok((own, None)),

@@ -103,14 +103,14 @@ impl RunSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::resolved;
+    use crate::fixtures::{resolved, system_file};
 
     #[test]
     fn only_system_with_unknown_timeouts_gets_a_long_hold() {
-        let long_hold = |has_configured_client, has_virtual_time| {
+        let long_hold = |has_file: bool, has_virtual_time| {
             let spec = resolved(&["--partial-partitions", "--liveness-bound=40s"], |_| {});
             let mut spec = spec.expect("valid flags");
-            spec.system.has_configured_client = has_configured_client;
+            spec.system.file = has_file.then(|| system_file(""));
             spec.system.has_virtual_time = has_virtual_time;
             spec.partial_partition_long_hold()
         };

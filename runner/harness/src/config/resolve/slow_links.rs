@@ -55,7 +55,7 @@ pub(super) fn apply_implied_settings(config: &mut RunConfig, capabilities: &Capa
     let clients = config.concurrency.get_or_insert(PerNode::each(1)).resolve(nodes);
     let value_bytes = match system.takes_etcd_flags() {
         true => *config.value_bytes.get_or_insert(VALUE_BYTES),
-        false => system.value_bytes.unwrap_or(0),
+        false => system.value_bytes().unwrap_or(0),
     };
 
     // A client that gave up sooner would add to a backlog that no bound covers.

@@ -19,7 +19,7 @@ use anyhow::Context as _;
 use clap::{Args, FromArgMatches as _};
 use serde::Serialize;
 use tribunal_workload::Lie;
-use tribunal_world_process::Snapshots;
+use tribunal_world_process::{Snapshots, SystemFiles};
 
 pub use self::groups::{CoverageFlags, CrashTestFlags, SimulationFlags};
 #[cfg(feature = "bundled")]
@@ -248,6 +248,10 @@ pub struct RunConfig {
     #[arg(help_heading = VERDICT, long)]
     #[serde(skip)]
     pub fail_fast: bool,
+    /// The system files that these settings and their clones have read.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub system_files: SystemFiles,
     /// The number of workers of a crash test, unless it follows the load.
     #[arg(skip)]
     #[serde(skip)]
@@ -329,7 +333,10 @@ fn parse_directory_name(text: &str) -> Result<String, &'static str> {
 impl Default for RunConfig {
     fn default() -> Self {
         static DEFAULTS: LazyLock<RunConfig> = LazyLock::new(|| RunConfig::from_words(&[]));
-        DEFAULTS.clone()
+        Self {
+            system_files: SystemFiles::default(),
+            ..DEFAULTS.clone()
+        }
     }
 }
 

@@ -117,6 +117,7 @@ impl RunConfig {
         let limits = limits.filter(|limit| *limit != Limit::None).unique().collect();
         Self {
             is_part_of_search: self.is_part_of_search,
+            system_files: self.system_files.clone(),
             url: self.url.clone(),
             etcd_flag: self.etcd_flag.clone(),
             crash_state: self.crash_state.clone(),

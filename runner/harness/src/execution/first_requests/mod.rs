@@ -100,17 +100,17 @@ impl<'a> FirstRequests<'a> {
         let profile = spec.clients.workload.profile();
         let protocol = spec.clients.factory.protocol();
         let applies = match protocol {
-            Protocol::Etcd => system.has_configured_client && profile.reads_only_latest,
+            Protocol::Etcd => system.has_configured_client() && profile.reads_only_latest,
             _ => profile.is_built_in,
         };
         applies.then_some(Self {
             reads: profile.reads,
             protocol,
-            is_declared: system.has_declared_client,
-            is_routed: system.routes_to_leader,
-            starts_empty: system.has_configured_client && !system.may_hold_old_data,
+            is_declared: system.has_declared_client(),
+            is_routed: system.routes_to_leader(),
+            starts_empty: system.has_configured_client() && !system.may_hold_old_data,
             has_own_model: spec.checks.specification().is_none(),
-            timeout: system.start_timeout,
+            timeout: system.start_timeout(),
             cluster,
             notice,
         })

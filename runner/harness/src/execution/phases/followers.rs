@@ -27,7 +27,7 @@ impl<W: World> PhaseRunner<'_, W> {
         let mut followers = self.world.nodes();
         followers.retain(|node| !self.recorder.has_acknowledged_on(*node));
         let reason = "only the built-in workloads can test followers";
-        (self.spec.system.routes_to_leader && !followers.is_empty())
+        (self.spec.system.routes_to_leader() && !followers.is_empty())
             .then_some(FollowerProbeResult::Skipped { followers, reason })
     }
 
@@ -56,9 +56,9 @@ impl<W: World> PhaseRunner<'_, W> {
         let is_served_by_all = nodes
             .iter()
             .all(|node| clients.iter().any(|state| state.serving_node() == *node));
-        if !is_served_by_all && system.routes_to_leader {
+        if !is_served_by_all && system.routes_to_leader() {
             self.pause_leader(clients).await
-        } else if system.promises_failover && nodes.len() > 1 {
+        } else if system.promises_failover() && nodes.len() > 1 {
             self.pause_each_node(clients, dispensable).await
         } else {
             Ok(None)
@@ -134,7 +134,7 @@ impl<W: World> PhaseRunner<'_, W> {
 
         if nodes.len() < 3 {
             Some("a failover needs three nodes")
-        } else if !self.spec.system.promises_failover && self.spec.config.max_outage.is_none() {
+        } else if !self.spec.system.promises_failover() && self.spec.config.max_outage.is_none() {
             Some("to test them, set client.failover = true")
         } else if nemesis.kinds.is_empty() && nemesis.custom.is_empty() && nemesis.triggers.is_empty() {
             Some("a run without faults forces no failover")

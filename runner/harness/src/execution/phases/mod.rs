@@ -192,7 +192,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         self.progress.stage(Stage::Liveness);
         self.begin_phase(Phase::Liveness);
         let bound = self.spec.checks.liveness_bound;
-        let is_routed = self.spec.system.routes_to_leader;
+        let is_routed = self.spec.system.routes_to_leader();
         let gives_up = self.cluster.map_or_else(|| Arc::clone(self.stop), |_| Arc::default());
         let ended = self.run_on_each_node(self.spec.clients.count, seen, |mut state| {
             let gives_up = Arc::clone(&gives_up);
@@ -548,7 +548,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     }
 
     fn has_client_programs(&self) -> bool {
-        self.spec.system.has_configured_client && !self.spec.system.has_declared_client
+        self.spec.system.has_configured_client() && !self.spec.system.has_declared_client()
     }
 
     fn end_workload(&self) {

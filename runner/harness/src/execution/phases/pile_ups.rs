@@ -191,7 +191,7 @@ impl<W: World> PhaseRunner<'_, W> {
     async fn read_without_moving(&self, readers: &mut [WaitingClient<W::Env, W::Client>], key: &str) {
         let reads = readers.iter_mut().map(async |reader| match reader.is_connected {
             true => reader.read(key).await,
-            false if !self.spec.system.routes_to_leader => reader.connect_and_read(key).await,
+            false if !self.spec.system.routes_to_leader() => reader.connect_and_read(key).await,
             false => {}
         });
         join_all(reads).await;

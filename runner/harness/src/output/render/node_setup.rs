@@ -18,8 +18,7 @@ const LINES_MAX: usize = 40;
 const LINE_CHARS_MAX: usize = 600;
 
 pub(super) fn note(file: &SystemFile) -> Option<Assessed> {
-    // The file has already been loaded once, and the report is still useful if it has gone since.
-    let document: toml::Table = SystemFile::text(&file.path).ok()?.parse().ok()?;
+    let document: toml::Table = file.text().parse().ok()?;
     let roles = document
         .get("role")
         .and_then(toml::Value::as_table)
@@ -60,9 +59,7 @@ pub(super) fn note(file: &SystemFile) -> Option<Assessed> {
 
 /// A wrong rule for compare-and-set, and nodes that form no cluster, look like a broken store from the start.
 pub(super) fn add_likely_mistakes(findings: &mut [Finding], faults: &[FaultSummary], file: &SystemFile) {
-    // The file has already been loaded once, so it has no mistake.
-    let details = file.details().unwrap_or_default();
-    let is_routed = details.route == Route::Leader;
+    let is_routed = file.client.route == Route::Leader;
     let fault_ns = faults.first().map_or(u64::MAX, |fault| fault.start_ns);
     let early = findings.iter().filter(|finding| finding.time_ns < fault_ns);
     let operations = early.flat_map(|finding| &finding.operations).collect_vec();
@@ -73,7 +70,7 @@ pub(super) fn add_likely_mistakes(findings: &mut [Finding], faults: &[FaultSumma
             "Compare-and-set may be declared wrongly. `tribunal doctor FILE` tests that.",
         ),
         (
-            has_several_nodes && is_routed && !details.has_stale_followers(),
+            has_several_nodes && is_routed && !file.client.has_stale_followers,
             "If followers serve stale reads by design, set `stale_followers = true` in [client].",
         ),
         (
@@ -95,7 +92,7 @@ pub(super) fn add_likely_mistakes(findings: &mut [Finding], faults: &[FaultSumma
         );
 
         let former_leader = "It does not cover a former leader, which clients still ask. If that may be stale too, weaken `guarantees`.";
-        let is_surprise = details.has_stale_followers() && first.class == AnomalyClass::StaleRead;
+        let is_surprise = file.client.has_stale_followers && first.class == AnomalyClass::StaleRead;
         let lines = Vec::from_iter(is_surprise.then(|| former_leader.to_owned()));
         add_excerpt(first, "The system file sets `stale_followers`", &lines);
     }

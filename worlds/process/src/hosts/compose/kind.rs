@@ -9,13 +9,16 @@ use crate::hosts::host::{Deployment, Host, HostKind};
 use crate::hosts::network::{NetworkWiring, PrivateNetwork};
 use crate::support::addresses::Addresses;
 use crate::support::error::WorldError;
+use crate::system::System;
 use crate::system::config::ClusterConfig;
 use crate::system::network_mode::NetworkMode;
 
 impl HostKind for Compose {
     /// Creates the switch and the host of the clients. Each container is attached when it has started.
     fn open(&self, config: &ClusterConfig, _: NetworkMode, nodes: &[NodeId]) -> Result<Deployment, WorldError> {
-        let file = config.system.file().ok_or(WorldError::Closed)?;
+        let System::File(file) = &config.system else {
+            return Err(WorldError::Closed);
+        };
         let count = config.nodes.saturating_add(config.spares);
         let project = Arc::new(Project::prepare(
             file,
@@ -37,7 +40,7 @@ impl HostKind for Compose {
         let wiring = NetworkWiring::from_private_network(network, addresses, nodes)?;
         let open = |&node| Box::new(Container::new(Arc::clone(&project), node, wiring.links.dialer())) as Box<dyn Host>;
         let hosts = nodes.iter().map(open).collect();
-        let timeout = config.system.details()?.timeouts.build;
+        let timeout = file.timeouts.build;
         let dialer = wiring.links.dialer();
         Ok(Deployment {
             // The nodes then take their containers over.

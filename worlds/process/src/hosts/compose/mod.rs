@@ -42,9 +42,9 @@ use crate::hosts::network::{Dialer, NetworkHost, RoutedAddresses, try_private_ne
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;
 use crate::support::log_tail::log_tail;
+use crate::system::file::SystemFile;
 pub use crate::system::file::compose::{Compose, EngineKind, Service, services};
 use crate::system::file::declared::project_files;
-use crate::system::file::{SystemFile, SystemFileError};
 
 /// Time to save the log of a service that is not a node.
 const SERVICE_LOG_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,7 +69,7 @@ pub(crate) struct Project {
     name: String,
     settings: Compose,
     /// The system file.
-    file: PathBuf,
+    file: Arc<SystemFile>,
     run_dir: PathBuf,
     harness: Harness,
     isolated: IsolatedProject,
@@ -83,22 +83,21 @@ pub(crate) struct Project {
 impl Project {
     /// Checks the engine, the images and the Compose file, and chooses the addresses. It starts no container.
     pub(crate) fn prepare(
-        file: &SystemFile,
+        file: &Arc<SystemFile>,
         settings: &Compose,
         nodes: u16,
         helper: &Path,
         run_dir: &Path,
     ) -> Result<Self, WorldError> {
-        let path = &file.path;
         settings
             .require_count(nodes)
-            .map_err(|error| compose_key_error(path, settings, error))?;
-        Self::validate_and_create(path.clone(), settings, helper, run_dir)
-            .map_err(|error| compose_key_error(path, settings, error))
+            .map_err(|error| compose_key_error(file, settings, error))?;
+        Self::validate_and_create(Arc::clone(file), settings, helper, run_dir)
+            .map_err(|error| compose_key_error(file, settings, error))
     }
 
     fn validate_and_create(
-        file: PathBuf,
+        file: Arc<SystemFile>,
         settings: &Compose,
         helper: &Path,
         run_dir: &Path,
@@ -295,7 +294,6 @@ struct ServiceContainer {
 }
 
 /// Returns an error at the key `compose` of the system file.
-fn compose_key_error(path: &Path, settings: &Compose, error: impl Display) -> WorldError {
-    let text = SystemFile::text(path);
-    SystemFileError::at(path, &text.unwrap_or_default(), settings.offset, error.to_string()).into()
+fn compose_key_error(file: &SystemFile, settings: &Compose, error: impl Display) -> WorldError {
+    file.error_at(settings.offset, error.to_string()).into()
 }

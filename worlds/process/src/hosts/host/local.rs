@@ -96,10 +96,9 @@ impl HostKind for ThisMachine {
 /// Returns whether an ordinary user runs a system with fault commands of its own. Those often use `sudo`, which does
 /// not work in a user namespace. A node in an image cannot do without one.
 fn may_need_sudo(config: &ClusterConfig) -> bool {
-    let details = config.system.details().unwrap_or_default();
-    let replaces_faults = config.system.file().is_some_and(|file| !file.faults.is_empty());
-    let has_commands = replaces_faults || !details.named_faults.is_empty();
-    has_commands && !nix::unistd::geteuid().is_root() && details.roles.iter().all(|(role, _)| role.image.is_none())
+    let Some(file) = config.system.file() else { return false };
+    let has_commands = !file.faults.is_empty() || !file.named_faults.is_empty();
+    has_commands && !nix::unistd::geteuid().is_root() && file.roles.iter().all(|(role, _)| role.image.is_none())
 }
 
 impl LocalHost {

@@ -1,7 +1,7 @@
 //! The interface to the places where nodes run.
 //!
 //! The cluster uses only [`HostKind`], [`Host`] and [`RunningProgram`]. To add a kind of host, implement them in a module of
-//! its own, put its settings into `Details`, and add it to `open_deployment` and `Details::has_other_hosts`.
+//! its own, put its settings into `SystemFile`, and add it to `open_deployment` and `SystemFile::has_other_hosts`.
 
 mod connection;
 pub(super) mod local;

@@ -49,7 +49,7 @@ impl SshFleet {
     /// Returns an error if a host cannot be reached or cannot run the agent.
     pub fn of(system: &System) -> Result<Option<Arc<Self>>, SshError> {
         static KNOWN: Mutex<Vec<Arc<SshFleet>>> = Mutex::new(Vec::new());
-        let Some(settings) = system.details().ok().and_then(|details| details.ssh) else {
+        let Some(settings) = system.file().and_then(|file| file.ssh.clone()) else {
             return Ok(None);
         };
         let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);

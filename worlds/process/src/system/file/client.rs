@@ -13,7 +13,7 @@ use tribunal_workload::{Function, Workload};
 
 use super::command::{Words, parse_command};
 use super::error::{SpannedError, unknown_name_message};
-use super::{ClientKind, Details, Functions, Nodes, Spanned};
+use super::{ClientKind, Functions, Nodes, Spanned};
 use crate::system::declared::{
     ClientDeclaration, Headers, MemberRequests, Protocol, RequestTable, RequestTables, RuleValue, StatusRequest,
     StatusTable, TlsTable,
@@ -128,44 +128,81 @@ pub struct ApiSettings {
     pub(crate) url: Secret,
 }
 
+/// The checked table. The default is that of a file without one.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct ClientSettings {
+    /// The kind of client.
+    pub kind: ClientKind,
+    /// The built-in client, unless it is that of etcd.
+    pub api: Option<ApiSettings>,
+    /// The requests, if the file declares them.
+    pub(crate) declared: Option<Arc<ClientDeclaration>>,
+    /// The nodes to which clients send their requests.
+    pub route: Route,
+    /// True if any majority of the nodes elects a leader by itself.
+    pub promises_failover: bool,
+    /// True if the followers serve stale reads by design.
+    pub has_stale_followers: bool,
+    /// The size to which the values of registers are padded.
+    pub value_bytes: Option<u32>,
+    /// The share of the operations that read, if the file sets one.
+    pub read_share: Option<f64>,
+    /// The value of `workload`, unless `api` has it.
+    pub(super) default_workload: Option<Workload>,
+}
+
+impl ClientSettings {
+    /// Returns true if the file declares the requests.
+    pub fn is_declared(&self) -> bool {
+        self.declared.is_some()
+    }
+
+    /// Returns true if the declared compare-and-set sends the version from an earlier read.
+    pub fn has_versions(&self) -> bool {
+        self.declared.as_ref().is_some_and(|declared| declared.has_versions())
+    }
+}
+
 impl ClientTable {
-    /// Checks the table, and stores its settings in `details`.
-    pub(super) fn into_client_kind(
+    /// Checks the table.
+    pub(super) fn into_settings(
         mut self,
         span: Range<usize>,
         nodes: &Nodes,
         directory: &Path,
-        details: &mut Details,
-    ) -> Result<ClientKind, SpannedError> {
+    ) -> Result<ClientSettings, SpannedError> {
         self.check_api_name()?;
-        details.declared = ClientDeclaration::parse(&mut self, directory)?.map(Arc::new);
-        details.route = self.route;
-        details.promises_failover = self.failover;
-        details.has_stale_followers = self.stale_followers.as_ref().is_some_and(|key| *key.get_ref());
-        details.value_bytes = self.value_bytes()?;
-        details.read_share = self.read_share()?;
+        let mut client = ClientSettings {
+            declared: ClientDeclaration::parse(&mut self, directory)?.map(Arc::new),
+            route: self.route,
+            promises_failover: self.failover,
+            has_stale_followers: self.stale_followers.as_ref().is_some_and(|key| *key.get_ref()),
+            value_bytes: self.value_bytes()?,
+            read_share: self.read_share()?,
+            ..ClientSettings::default()
+        };
 
         let default_workload = self.workload.clone();
-        let kind;
-        if let Some(declared) = &details.declared {
+        if let Some(declared) = &client.declared {
             let functions_of =
                 |name| Some(declared.function_names(Some(name))).filter(|functions| !functions.is_empty());
             let functions = Workload::ALL
                 .into_iter()
                 .filter_map(|workload| Some((workload, functions_of(workload.name())?)));
-            kind = ClientKind::BuiltIn(functions.collect());
+            client.kind = ClientKind::BuiltIn(functions.collect());
         } else {
-            (kind, details.api) = self.check_kind(span, nodes)?;
+            (client.kind, client.api) = self.check_kind(span, nodes)?;
         }
 
-        if let Some(name) = default_workload.filter(|_| details.api.is_none()) {
-            let known = Vec::from_iter(kind.functions().keys().map(|workload| workload.name()));
+        if let Some(name) = default_workload.filter(|_| client.api.is_none()) {
+            let known = Vec::from_iter(client.kind.functions().keys().map(|workload| workload.name()));
             if !known.contains(&name.get_ref().as_str()) {
                 return Err((name.span(), unknown_name_message("workload", name.get_ref(), known)));
             }
-            details.default_workload = Some(name.into_inner());
+            client.default_workload = Some(parse_workload(&name)?);
         }
-        Ok(kind)
+        Ok(client)
     }
 
     /// Checks that clients can avoid stale followers. `has_leader_command` is true if the file has `leader` or `status` at its top.

@@ -346,11 +346,11 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         std::fs::write(directory.path().join("compose.yaml"), PROJECT).expect("written");
         let path = directory.path().join("store.toml");
-        let parsed = SystemFile::parse_with_details(&path, &path, &format!("compose = 'compose.yaml'\n{keys}"));
-        let (_, details) = parsed.map_err(|error| error.message)?;
-        let compose = details.compose.expect("a project");
+        let parsed = SystemFile::parse(&path, &path, &format!("compose = 'compose.yaml'\n{keys}"));
+        let file = parsed.map_err(|error| error.message)?;
+        let compose = file.compose.expect("a project");
         let nodes = (1..).map(NodeId).zip(compose.services.iter().zip(compose.ports));
-        let nodes = nodes.map(|(node, (name, port))| format!("{}:{name}:{port}", details.roles.name_of(node)));
+        let nodes = nodes.map(|(node, (name, port))| format!("{}:{name}:{port}", file.roles.name_of(node)));
         Ok(nodes.collect::<Vec<_>>().join(" "))
     }
 

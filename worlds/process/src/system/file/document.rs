@@ -5,7 +5,6 @@ use std::path::Path;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 use super::client::{ClientTable, parse_workload};
 use super::command::{Words, parse_command, parse_probe, parse_steps};
@@ -13,12 +12,15 @@ use super::compose::{self, ClientPorts, ComposeKeys, EngineKind, MountMode};
 use super::error::SpannedError;
 use super::faults::{self, FaultTable, MembershipTable};
 use super::node::{self, NodeTable, validate_endpoints};
-use super::options::Options;
+use super::options::{Choices, OptionEntry, Options};
 use super::quorum::{DeclaredQuorum, QuorumKey};
 use super::requires::{self, Requires};
 use super::ssh::{self, SshTable};
+use super::tables::{
+    AssertionsTable, CheckTable, LogsTable, NemesisTable, SearchTable, SequenceTable, TestTables, WorkloadTable,
+};
 use super::timeouts::TimeoutsTable;
-use super::{ClientKind, Details, Functions, Nodes, Roles, Spanned, StatusChecks, SystemFile};
+use super::{ClientSettings, Nodes, Roles, Source, Spanned, StatusChecks, SystemFile};
 use crate::system::network_mode::NetworkMode;
 use crate::system::template::Template;
 
@@ -31,8 +33,8 @@ pub struct Document {
     /// A command that builds the system, before each run.
     build: Option<Spanned<Words>>,
     /// Values that `--system FILE.toml:NAME=VALUE` can change, by name. `{option.NAME}` inserts one into any string.
-    #[serde(default, rename = "options")]
-    _options: Options,
+    #[serde(default)]
+    options: Options,
     /// What must be installed. Tribunal checks it before a run.
     #[serde(default)]
     requires: Requires,
@@ -111,40 +113,50 @@ pub struct Document {
     /// The commands that add and remove members.
     membership: Option<Spanned<MembershipTable>>,
 
-    // The runner reads these.
-    #[serde(default, rename = "model")]
-    #[schemars(skip)]
-    _model: IgnoredAny,
-    #[serde(default, rename = "workload")]
-    #[schemars(skip)]
-    _workload: IgnoredAny,
-    #[serde(default, rename = "check")]
-    #[schemars(skip)]
-    _check: IgnoredAny,
-    #[serde(default, rename = "logs")]
-    #[schemars(skip)]
-    _logs: IgnoredAny,
-    #[serde(default, rename = "assertions")]
-    #[schemars(skip)]
-    _assertions: IgnoredAny,
-    #[serde(default, rename = "nemesis")]
-    #[schemars(skip)]
-    _nemesis: IgnoredAny,
-    #[serde(default, rename = "sequence")]
-    #[schemars(skip)]
-    _sequence: IgnoredAny,
-    #[serde(default, rename = "search")]
-    #[schemars(skip)]
-    _search: IgnoredAny,
+    /// A program that implements your own model. It replaces the built-in specification for every workload that has no
+    /// model of its own.
+    model: Option<Spanned<Words>>,
+    /// Your own workload, which `--workload NAME` selects. If NAME is a built-in workload, the only key allowed is
+    /// `model`.
+    #[serde(default)]
+    workload: BTreeMap<Spanned<String>, WorkloadTable>,
+    /// Your own check, which is a program that reads the history.
+    #[serde(default)]
+    check: BTreeMap<Spanned<String>, CheckTable>,
+    /// Regular expressions that the logs of the nodes must or must not match.
+    logs: Option<Spanned<LogsTable>>,
+    /// Settings for assertions that the nodes make with an Antithesis SDK.
+    assertions: Option<Spanned<AssertionsTable>>,
+
+    #[serde(default)]
+    nemesis: NemesisTable,
+    /// Faults in a fixed order, repeated in rounds. `--nemesis NAME` selects the sequence.
+    #[serde(default)]
+    sequence: BTreeMap<Spanned<String>, SequenceTable>,
+    #[serde(default)]
+    search: SearchTable,
+}
+
+/// Returns the values that an option lists, apart from its default.
+fn other_values(option: &OptionEntry) -> Vec<String> {
+    let OptionEntry::Choice { default, values, .. } = option else {
+        return Vec::new();
+    };
+    let mut values = match values {
+        Choices::List(values) => values.clone(),
+        Choices::Texts(texts) => texts.keys().cloned().collect(),
+    };
+    values.retain(|value| value != default);
+    values
 }
 
 /// Returns a probe that is either a top-level command or a request that `[client]` declares.
 fn command_or_request(
     name: &str,
     words: Option<Spanned<Words>>,
-    details: &Details,
+    client: &ClientSettings,
 ) -> Result<Option<Template>, SpannedError> {
-    let is_declared = details
+    let is_declared = client
         .declared
         .iter()
         .any(|client| client.function_names(None).contains(name));
@@ -166,7 +178,8 @@ impl Document {
         mut self,
         path: &Path,
         absolute: &Path,
-    ) -> Result<(SystemFile, Details), SpannedError> {
+        source: Source,
+    ) -> Result<SystemFile, SpannedError> {
         let mut is_embedded = false;
         if self.node.is_none() && self.role.is_empty() && self.endpoints.is_none() && self.compose.is_none() {
             self.node = self.client.as_mut().and_then(node::extract_embedded_node);
@@ -229,8 +242,6 @@ impl Document {
             None => folder.file_name().unwrap_or_default().to_string_lossy().into_owned(),
         };
 
-        // A test that is written in Rust may bring its own client.
-        let mut of_client = Details::default();
         let client_span = self.client.as_ref().map_or(0..0, Spanned::span);
         let client = match self.client {
             Some(table) => {
@@ -238,11 +249,9 @@ impl Document {
                 table
                     .get_ref()
                     .check_stale_followers(self.leader.is_some() || self.status.is_some())?;
-                table
-                    .into_inner()
-                    .into_client_kind(span, &nodes, &folder, &mut of_client)?
+                table.into_inner().into_settings(span, &nodes, &folder)?
             }
-            None => ClientKind::Etcd(Functions::new()),
+            None => ClientSettings::default(),
         };
 
         let mut guarantees = BTreeMap::new();
@@ -251,52 +260,60 @@ impl Document {
         }
 
         let (faults, named_faults) = faults::validate_fault_tables(self.fault)?;
-        let declared = of_client.declared.as_ref().map(|client| client.function_names(None));
+        let declared = client.declared.as_ref().map(|client| client.function_names(None));
         let membership =
             faults::validate_membership_table(self.membership, &declared.unwrap_or_default(), client_span, &nodes);
 
-        let details = Details {
-            status: command_or_request("status", self.status, &of_client)?,
+        let status = command_or_request("status", self.status, &client)?;
+        let quorum = self.quorum.map(|key| DeclaredQuorum::parse(key, &roles)).transpose()?;
+        let network = match &compose {
+            Some(_) => Some(NetworkMode::Private),
+            None => self.network.map(Spanned::into_inner),
+        };
+        let network = network.or(ssh.as_ref().map(|_| NetworkMode::Auto));
+        let options = self.options.into_iter();
+        let options = options.map(|(name, option)| (name, other_values(option.get_ref())));
+
+        Ok(SystemFile {
+            path: path.to_owned(),
+            name,
+            status,
             status_checks: self.status_checks,
-            quorum: self
-                .quorum
-                .map(|key| DeclaredQuorum::parse(key, &roles))
-                .transpose()?
-                .flatten(),
-            // The settings that `SystemFile` has no field for.
+            quorum: quorum.flatten(),
             has_volatile_disk,
-
-            named_faults,
             membership: membership?,
-
             ssh,
-            network: compose
-                .as_ref()
-                .map(|_| NetworkMode::Private)
-                .or(self.network.map(Spanned::into_inner)),
+            network,
             compose,
-            roles,
             is_embedded,
             timeouts: self.timeouts.into_timeouts()?,
             integrity: self.integrity.map(parse_command).transpose()?,
             setup: parse_steps(self.setup, true)?,
-            path: requires::expand_directory_patterns(self.path, &folder)?,
+            program_directories: requires::parse_directory_patterns(self.path, &folder)?,
             requires: self.requires,
-            ..of_client
-        };
-        let file = SystemFile {
-            path: path.to_owned(),
-            folder,
-            name,
             build: self.build.map(parse_command).transpose()?,
+            ready: command_or_request("ready", self.ready, &client)?,
+            leader: command_or_request("leader", self.leader, &client)?,
+            holds: command_or_request("holds", self.holds, &client)?,
+            tables: TestTables {
+                model: self.model,
+                workload: self.workload,
+                check: self.check,
+                logs: self.logs,
+                assertions: self.assertions,
+                nemesis: self.nemesis,
+                sequence: self.sequence,
+                search: self.search,
+                other_values: options.collect(),
+            },
+            folder,
+            source,
             nodes,
-            ready: command_or_request("ready", self.ready, &details)?,
-            leader: command_or_request("leader", self.leader, &details)?,
-            holds: command_or_request("holds", self.holds, &details)?,
+            roles,
             client,
             guarantees,
             faults,
-        };
-        Ok((file, details))
+            named_faults,
+        })
     }
 }

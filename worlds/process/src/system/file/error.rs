@@ -9,7 +9,7 @@ use tribunal_history::names::UnknownName;
 use super::SystemFileError;
 
 /// The byte range of an error in the file, and a message with its cause and its fix.
-pub(crate) type SpannedError = (Range<usize>, String);
+pub type SpannedError = (Range<usize>, String);
 
 impl SystemFileError {
     /// Creates the error at a byte offset in the text of a file.

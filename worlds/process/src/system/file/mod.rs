@@ -1,80 +1,126 @@
 //! A system described by a file: its nodes, its commands, and its client.
 //!
-//! The file is TOML; `docs/reference/system-file.md` describes it. It is checked completely when it is read, and an
-//! error has its line, its column and the correct form.
+//! The file is TOML; `docs/reference/system-file.md` describes it. A command reads it once, through [`SystemFiles`],
+//! and keeps its text. An error has its line, its column and the correct form.
 
 pub(crate) mod client;
 pub(crate) mod command;
 pub(crate) mod compose;
 pub(crate) mod declared;
-mod details;
 pub(crate) mod document;
 pub(crate) mod error;
 mod faults;
 mod image;
+pub mod moves;
 mod node;
 pub(crate) mod options;
 mod quorum;
 mod references;
 mod requires;
 mod roles;
+mod source;
 mod spanned;
 mod ssh;
 mod status_checks;
+pub mod tables;
 mod timeouts;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::io::Read as _;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use serde::Deserialize as _;
+use sha2::{Digest as _, Sha256};
+use toml::de::{DeTable, Deserializer};
 use tribunal_history::{FaultKind, NodeId};
 use tribunal_workload::Workload;
 
+use self::quorum::DeclaredQuorum;
+use self::requires::Requires;
+use self::source::Source;
+use super::network_mode::NetworkMode;
 use super::template::Template;
 pub use crate::support::file_error::SystemFileError;
-pub use client::{ApiSettings, Route};
+pub use client::{ApiSettings, ClientSettings, Route};
 pub use command::Words;
-pub(crate) use details::Details;
 pub use document::Document;
+pub use error::SpannedError;
 pub(crate) use faults::MembershipCommands;
 pub use faults::NamedFault;
 pub(crate) use roles::Role;
 pub(crate) use roles::Roles;
+pub use source::SystemFiles;
 pub use spanned::Spanned;
 pub(crate) use ssh::SshHosts;
 pub use status_checks::StatusChecks;
 pub use timeouts::Timeouts;
 
-/// Maximum size of a system file; usual ones have a kilobyte or two.
-const FILE_BYTES_MAX: u64 = 1 << 20;
-
 /// A system that a file describes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct SystemFile {
     /// The path of the file, followed by `:NAME=VALUE,...` if options are set.
     pub path: PathBuf,
     /// The absolute path of its directory, in which commands run.
     pub folder: PathBuf,
+    source: Source,
     /// The name of the system.
     pub name: String,
     /// The command that builds its programs, once before each run.
     pub build: Option<Template>,
+    /// Patterns for the directories in which programs are found, after those in `PATH`.
+    program_directories: Vec<glob::Pattern>,
+    requires: Requires,
+    /// The time limits.
+    pub timeouts: Timeouts,
+
     /// Its nodes.
     pub nodes: Nodes,
+    /// The kinds of node, with the numbers in the file.
+    pub roles: Roles,
+    /// True if the client opens the data itself, in place of a server.
+    pub is_embedded: bool,
+    /// True if the file prefers a disk that loses unsynced writes.
+    pub has_volatile_disk: bool,
+    /// The network between the nodes, if the file or its kind of host chooses one.
+    pub network: Option<NetworkMode>,
+    /// The SSH hosts on which the nodes run.
+    pub(crate) ssh: Option<SshHosts>,
+    /// The services of a Compose file, if they are the nodes.
+    pub compose: Option<compose::Compose>,
+
+    /// The commands that run once, after all nodes are ready.
+    pub(crate) setup: Vec<Template>,
     /// The command that exits with 0 when a node is ready; without it, a node is ready when it accepts client
     /// connections.
     pub ready: Option<Template>,
     /// The command that prints the name of the leader.
     pub leader: Option<Template>,
+    /// The command that prints the status of a node.
+    pub status: Option<Template>,
+    /// The checks that those statuses must pass.
+    pub status_checks: StatusChecks,
     /// The command that prints the data that a node itself holds, one line for each element or key.
     pub holds: Option<Template>,
-    /// The kind of client.
-    pub client: ClientKind,
+    /// The command that checks the files of a stopped node in a crash test.
+    pub(crate) integrity: Option<Template>,
+
+    /// The client.
+    pub client: ClientSettings,
     /// The consistency model that the system guarantees for each workload; by default the strongest one.
     pub guarantees: BTreeMap<Workload, String>,
-    /// Faults that are the system's own commands.
+    /// What the system promises about each acknowledged write.
+    pub quorum: Option<DeclaredQuorum>,
+
+    /// Built-in faults that the system's own commands inject.
     pub faults: BTreeMap<FaultKind, FaultCommands>,
+    /// The faults that the file defines under its own names.
+    pub named_faults: BTreeMap<String, NamedFault>,
+    /// The commands that change the members.
+    pub(crate) membership: Option<MembershipCommands>,
+
+    /// The file's own workloads, checks and sequences, and the other tables that configure tests.
+    pub tables: tables::TestTables,
 }
 
 /// The origin of a system's nodes.
@@ -106,8 +152,15 @@ pub enum ClientKind {
     Etcd(Functions),
     /// A process that uses Maelstrom's messages.
     Command(Template, Functions),
-    /// A client that the file declares, or the one in `Details::api`. It handles the same messages inside Tribunal.
+    /// A client that the file declares, or the one in [`ClientSettings::api`]. It handles the same messages inside Tribunal.
     BuiltIn(Functions),
+}
+
+/// A test that is written in Rust may bring its own client.
+impl Default for ClientKind {
+    fn default() -> Self {
+        Self::Etcd(Functions::new())
+    }
 }
 
 impl ClientKind {
@@ -132,44 +185,84 @@ pub struct FaultCommands {
 }
 
 impl SystemFile {
-    /// Reads and parses the file at `path`, which may end with options: `store.toml:sync=off`.
+    /// Parses the text of the file at `path`, which may end with options, as in `store.toml:sync=off`. Commands run in
+    /// the directory of its `absolute` path.
     ///
     /// # Errors
-    /// Returns an error if it cannot be read, or has a mistake.
-    pub fn load(path: &Path) -> Result<Self, SystemFileError> {
-        let text = read_bounded(options::split_path_and_options(path).0)?;
-        let absolute = std::path::absolute(options::split_path_and_options(path).0)
-            .map_err(|error| unreadable_error(path, &error))?;
-        Self::parse(path, &absolute, &text)
+    /// Returns an error if the text has a mistake.
+    pub fn parse(path: &Path, absolute: &Path, written: &str) -> Result<Self, SystemFileError> {
+        let substituted = options::substitute(written, options::split_path_and_options(path).1);
+        let text: Arc<str> = substituted
+            .map_err(|(span, message)| SystemFileError::at(path, written, span.start, message))?
+            .into();
+
+        let file = DeTable::parse(&text).map_err(error::from_toml_error).and_then(|table| {
+            let mut keys = BTreeSet::new();
+            source::collect_keys(table.get_ref(), &[], &mut keys);
+            let source = Source {
+                written: written.into(),
+                substituted: Arc::clone(&text),
+                keys,
+            };
+
+            let document = Document::deserialize(Deserializer::from(table)).map_err(error::from_toml_error)?;
+            let file = document.into_system_file(path, absolute, source)?;
+            references::check_references(&file).map(|()| file)
+        });
+        file.map_err(|mistake| SystemFileError::at(path, &text, error::error_offset(&mistake, &text), mistake.1))
     }
 
-    /// Returns the text of the file at `path`, with the values of its options filled in.
-    ///
-    /// # Errors
-    /// Returns an error if it cannot be read, is too large for a system file, or has a mistake in its options.
-    pub fn text(path: &Path) -> Result<String, SystemFileError> {
-        let text = read_bounded(options::split_path_and_options(path).0)?;
-        match text.parse::<toml::Table>() {
-            Ok(_) => substitute_options(path, &text),
-            // Parsing reports the error.
-            Err(_) => Ok(text),
-        }
+    /// Returns the path of the file, without options.
+    pub fn file_path(&self) -> &Path {
+        options::split_path_and_options(&self.path).0
     }
 
-    /// Returns the path of the file and its text, both without the values of its options.
-    pub fn source(&self) -> Result<(&Path, String), SystemFileError> {
-        let path = options::split_path_and_options(&self.path).0;
-        Ok((path, read_bounded(path)?))
+    /// Returns the same as an absolute path.
+    pub fn absolute_path(&self) -> PathBuf {
+        self.folder.join(self.file_path().file_name().unwrap_or_default())
+    }
+
+    /// Returns the text as the user wrote it, with the placeholders of its options.
+    pub fn source(&self) -> &str {
+        &self.source.written
+    }
+
+    /// Returns the text with the values of its options, which may be secrets.
+    pub fn text(&self) -> &str {
+        &self.source.substituted
+    }
+
+    /// Returns the SHA-256 digest of the file as it was read, in hexadecimal.
+    pub fn sha256(&self) -> String {
+        hex::encode(Sha256::digest(self.source()))
+    }
+
+    /// Returns the parts of each key in the file.
+    pub fn keys(&self) -> impl Iterator<Item = &[String]> {
+        self.source.keys.iter().map(Vec::as_slice)
+    }
+
+    /// Returns true if the file has a key such as `client.command`.
+    pub fn has_key(&self, dotted: &str) -> bool {
+        self.keys()
+            .any(|parts| dotted.split('.').eq(parts.iter().map(String::as_str)))
+    }
+
+    /// Returns true if a placeholder inserts this option.
+    pub fn uses_option(&self, name: &str) -> bool {
+        self.source().contains(&format!("{{option.{name}}}"))
+    }
+
+    /// Returns the error for a mistake at a byte offset in [`SystemFile::text`].
+    pub fn error_at(&self, offset: usize, message: String) -> SystemFileError {
+        SystemFileError::at(&self.path, self.text(), offset, message)
     }
 
     /// Returns true if an upgrade to `other` would certainly change nothing.
     pub(super) fn starts_nodes_like(&self, other: &Self) -> bool {
-        let (Ok(own), Ok(theirs)) = (self.details(), other.details()) else {
-            return false;
-        };
-        let mut roles = own.roles.iter().zip(theirs.roles.iter());
+        let mut roles = self.roles.iter().zip(other.roles.iter());
         (&self.folder, &self.nodes, &self.build) == (&other.folder, &other.nodes, &other.build)
-            && own.search_path() == theirs.search_path()
+            && self.search_path() == other.search_path()
             && roles.all(|((one, _), (other, _))| {
                 one.image.is_none() && (&one.node, &one.env, &one.cwd) == (&other.node, &other.env, &other.cwd)
             })
@@ -180,26 +273,19 @@ impl SystemFile {
         options::hide_secrets(&self.path, text)
     }
 
-    /// Parses the text of the file at `path`; commands run in the directory of its `absolute` path.
-    ///
-    /// # Errors
-    /// Returns an error if the text has a mistake.
-    pub fn parse(path: &Path, absolute: &Path, text: &str) -> Result<Self, SystemFileError> {
-        Self::parse_with_details(path, absolute, text).map(|(file, _)| file)
+    /// Returns true if the nodes run on SSH hosts or in containers, and not directly on this machine.
+    pub(crate) fn has_other_hosts(&self) -> bool {
+        self.ssh.is_some() || self.compose.is_some()
     }
 
-    /// Like [`SystemFile::parse`], and also returns the other settings.
-    pub(crate) fn parse_with_details(
-        path: &Path,
-        absolute: &Path,
-        text: &str,
-    ) -> Result<(Self, Details), SystemFileError> {
-        let text = substitute_options(path, text)?;
-        let document = toml::from_str::<Document>(&text).map_err(error::from_toml_error);
-        let file = document.and_then(|document| document.into_system_file(path, absolute));
-        let file = file
-            .and_then(|(file, details)| references::check_references(&text, &file, &details).map(|()| (file, details)));
-        file.map_err(|mistake| SystemFileError::at(path, &text, error::error_offset(&mistake, &text), mistake.1))
+    /// Returns the value of `PATH` for the nodes and their commands, unless it is that of Tribunal.
+    pub(crate) fn search_path(&self) -> Option<OsString> {
+        let added = Vec::from_iter(self.program_directories.iter().flat_map(requires::matching_directories));
+        if added.is_empty() {
+            return None;
+        }
+        let own = std::env::var_os("PATH").unwrap_or_default();
+        std::env::join_paths(std::env::split_paths(&own).chain(added)).ok()
     }
 
     /// Checks that everything in the file's `[requires]` table is installed.
@@ -207,24 +293,41 @@ impl SystemFile {
     /// # Errors
     /// Returns an error that names what is missing, and how to install it.
     pub fn require_installed(&self) -> Result<(), SystemFileError> {
-        let mut details = self.details()?;
-        let has_image = details.roles.iter().any(|(role, _)| role.image.is_some());
-        if details.has_other_hosts() || has_image {
-            details.requires.forget_programs();
-        }
-        let search_path = details.search_path().or_else(|| std::env::var_os("PATH"));
-        let checked = details
-            .requires
-            .check_installed(&self.folder, &search_path.unwrap_or_default());
-        checked.map_err(|(span, message)| {
-            let text = Self::text(&self.path).unwrap_or_default();
-            SystemFileError::at(&self.path, &text, span.start, message)
-        })
+        let has_image = self.roles.iter().any(|(role, _)| role.image.is_some());
+        let requires = match self.has_other_hosts() || has_image {
+            true => &self.requires.without_programs(),
+            false => &self.requires,
+        };
+
+        let search_path = self.search_path().or_else(|| std::env::var_os("PATH"));
+        let checked = requires.check_installed(&self.folder, &search_path.unwrap_or_default());
+        checked.map_err(|(span, message)| self.error_at(span.start, message))
+    }
+
+    /// Returns true if the file has `status`, and that is a command and no request of the client.
+    pub fn has_status_command(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| !status.is_client())
+    }
+
+    /// Returns true if the file has commands that change the members.
+    pub fn has_membership(&self) -> bool {
+        self.membership.is_some()
+    }
+
+    /// Returns true unless the file's client lacks this workload.
+    pub fn may_run(&self, workload: &str) -> bool {
+        let defines = |key| self.has_key(&format!("workload.{workload}.{key}"));
+
+        // A file without a client gets one from a test in Rust.
+        !self.has_key("client")
+            || self.functions().keys().any(|supported| supported.name() == workload)
+            || defines("operations")
+            || defines("command")
     }
 
     /// Returns the functions that the client supports, for each workload.
     pub fn functions(&self) -> &Functions {
-        self.client.functions()
+        self.client.kind.functions()
     }
 
     /// Checks that the file's client can run a built-in workload.
@@ -235,46 +338,14 @@ impl SystemFile {
         if !self.functions().is_empty() {
             return Ok(());
         }
-        Err(SystemFileError {
-            path: options::split_path_and_options(&self.path).0.to_owned(),
-            line: 1,
-            column: 1,
-            message: "expected a table [client] with a `command` and its functions, such as \
-                      functions.register = [\"read\", \"write\"], or with an `api`"
-                .to_owned(),
-        })
+        let message = "expected a table [client] with a `command` and its functions, such as \
+                       functions.register = [\"read\", \"write\"], or with an `api`";
+        Err(self.error_at(0, message.to_owned()))
     }
 
     /// Returns the workload that the file chooses, or else the first that its client supports.
     pub fn default_workload(&self) -> Option<Workload> {
-        let chosen = self
-            .details()
-            .ok()
-            .and_then(|details| details.default_workload?.parse().ok());
-        chosen.or(self.functions().keys().next().copied())
-    }
-
-    /// Returns the settings for which this type has no field. It reads the file again, so keep the result. A value that
-    /// was not loaded from a file has the default settings.
-    ///
-    /// # Errors
-    /// Returns an error if a mistake has been added to the file since it was loaded.
-    pub fn details(&self) -> Result<Details, SystemFileError> {
-        let absolute = self.folder.join(
-            options::split_path_and_options(&self.path)
-                .0
-                .file_name()
-                .unwrap_or_default(),
-        );
-        match read_bounded(&absolute) {
-            Ok(text) => Self::parse_with_details(&self.path, &absolute, &text).map(|(_, details)| details),
-            Err(_) => Ok(Details::default()),
-        }
-    }
-
-    /// Returns true if the file asks for `disk = "volatile"`.
-    pub fn has_volatile_disk(&self) -> bool {
-        self.details().is_ok_and(|details| details.has_volatile_disk)
+        self.client.default_workload.or(self.functions().keys().next().copied())
     }
 
     /// Returns the number of nodes, if the file has one.
@@ -292,31 +363,6 @@ impl SystemFile {
             Nodes::Running(endpoints) => endpoints.get(usize::from(node.0).checked_sub(1)?).map(String::as_str),
         }
     }
-}
-
-/// Reads a file in bounded memory, whatever kind of file it is.
-fn read_bounded(path: &Path) -> Result<String, SystemFileError> {
-    let mut text = String::new();
-    let file = std::fs::File::open(path);
-    let size = file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-    match size.map_err(|error| unreadable_error(path, &error))? as u64 {
-        0..=FILE_BYTES_MAX => Ok(text),
-        _ => Err(unreadable_error(
-            path,
-            &"it is larger than 1 MiB, the limit for a system file",
-        )),
-    }
-}
-
-/// Fills in the options of a file: those at the end of `path`, and the defaults of the others.
-fn substitute_options(path: &Path, text: &str) -> Result<String, SystemFileError> {
-    let substituted = options::substitute(text, options::split_path_and_options(path).1);
-    substituted.map_err(|(span, message)| SystemFileError::at(path, text, span.start, message))
-}
-
-fn unreadable_error(path: &Path, reason: &dyn fmt::Display) -> SystemFileError {
-    let message = format!("cannot be read: {reason}; to create a system file, run `tribunal init NAME`");
-    SystemFileError::at(path, "", 0, message)
 }
 
 #[cfg(test)]

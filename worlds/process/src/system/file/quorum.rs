@@ -100,10 +100,8 @@ mod tests {
 
     fn parse(value: &str) -> Result<Option<DeclaredQuorum>, String> {
         let text = format!("name = 's'\nquorum = {value}\nnode.command = 'true'");
-        let parsed = SystemFile::parse_with_details("s.toml".as_ref(), "/s/s.toml".as_ref(), &text);
-        parsed
-            .map(|(_, details)| details.quorum)
-            .map_err(|error| error.to_string())
+        let parsed = SystemFile::parse("s.toml".as_ref(), "/s/s.toml".as_ref(), &text);
+        parsed.map(|file| file.quorum).map_err(|error| error.to_string())
     }
 
     #[test]

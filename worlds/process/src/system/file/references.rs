@@ -1,11 +1,12 @@
 //! Checks that the roles and the client to which a file refers exist.
 
 use super::error::{SpannedError, unknown_name_message};
-use super::{ClientKind, Details, SystemFile};
+use super::{ClientKind, SystemFile};
 use crate::system::template::is_placeholder_name;
 
-pub(super) fn check_references(text: &str, file: &SystemFile, details: &Details) -> Result<(), SpannedError> {
-    let roles = || details.roles.iter().map(|(role, _)| role);
+pub(super) fn check_references(file: &SystemFile) -> Result<(), SpannedError> {
+    let text = file.text();
+    let roles = || file.roles.iter().map(|(role, _)| role);
     for (start, prefix) in text.match_indices("{role.") {
         let line = text[..start].rsplit('\n').next().unwrap_or_default();
         let name = text[start + prefix.len()..]
@@ -20,17 +21,17 @@ pub(super) fn check_references(text: &str, file: &SystemFile, details: &Details)
         }
     }
 
-    let declared = details.declared.as_ref().map(|client| client.function_names(None));
+    let declared = file.client.declared.as_ref().map(|client| client.function_names(None));
     let probes = [
         ("ready", &file.ready),
         ("leader", &file.leader),
-        ("status", &details.status),
+        ("status", &file.status),
         ("holds", &file.holds),
     ];
     let probes = probes.into_iter().chain(roles().map(|role| ("ready", &role.ready)));
     let probes = probes.filter_map(|(name, command)| Some((name, command.as_ref()?)));
-    for (name, command) in probes.chain(details.setup.iter().map(|step| ("setup", step))) {
-        let is_supported = match (&file.client, &declared) {
+    for (name, command) in probes.chain(file.setup.iter().map(|step| ("setup", step))) {
+        let is_supported = match (&file.client.kind, &declared) {
             (_, Some(declared)) => declared.contains(name),
             (ClientKind::Etcd(_), None) => name == "leader" || name == "status",
             (_, None) => true,
@@ -44,7 +45,7 @@ pub(super) fn check_references(text: &str, file: &SystemFile, details: &Details)
         }
     }
 
-    if file.leader.is_none() && details.status.is_none() && roles().any(|role| role.waits_for_leader) {
+    if file.leader.is_none() && file.status.is_none() && roles().any(|role| role.waits_for_leader) {
         let start = text.rfind("wait_for_leader").unwrap_or(0);
         return Err((
             start..start,

@@ -29,9 +29,12 @@ pub(crate) struct Requires {
 }
 
 impl Requires {
-    /// Drops the programs, for nodes that do not run on this machine. Their clients still do.
-    pub(super) fn forget_programs(&mut self) {
-        self.programs.clear();
+    /// Returns what nodes that do not run on this machine require of it. Their clients still run here.
+    pub(super) fn without_programs(&self) -> Self {
+        Self {
+            programs: BTreeMap::new(),
+            python: self.python.clone(),
+        }
     }
 
     /// Returns an error that lists everything that is missing, at the first such entry.
@@ -86,25 +89,29 @@ fn is_executable(path: &Path) -> bool {
     std::fs::metadata(path).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }
 
-/// Returns the directories that match `patterns`. The matches of a pattern are in descending order, so that the newest
-/// of several installed versions comes first.
-pub(super) fn expand_directory_patterns(
+/// Checks the patterns in `path`, and makes them absolute.
+pub(super) fn parse_directory_patterns(
     patterns: Vec<Spanned<String>>,
     base: &Path,
-) -> Result<Vec<PathBuf>, SpannedError> {
-    let mut directories = Vec::new();
-    for pattern in patterns {
+) -> Result<Vec<glob::Pattern>, SpannedError> {
+    let parse = |pattern: Spanned<String>| {
         if pattern.get_ref().contains("**") || pattern.get_ref().contains(':') {
             let message = "expected one directory, in which `*` may stand for a version: \"/usr/lib/postgresql/*/bin\"";
             return Err((pattern.span(), message.to_owned()));
         }
         let absolute = Path::new(&glob::Pattern::escape(&base.to_string_lossy())).join(pattern.get_ref());
-        let matches = glob::glob(&absolute.to_string_lossy());
-        let matches = matches.map_err(|error| (pattern.span(), format!("invalid glob pattern: {}", error.msg)))?;
-        let mut matches: Vec<PathBuf> = matches.flatten().take(100).collect();
-        // By length first, so that version 15 is above version 9.
-        matches.sort_by_key(|path| std::cmp::Reverse((path.as_os_str().len(), path.clone())));
-        directories.extend(matches);
-    }
-    Ok(directories)
+        let parsed = glob::Pattern::new(&absolute.to_string_lossy());
+        parsed.map_err(|error| (pattern.span(), format!("invalid glob pattern: {}", error.msg)))
+    };
+    patterns.into_iter().map(parse).collect()
+}
+
+/// Returns the directories that match `pattern` now, since a build may create them. They are in descending order, so that
+/// the newest of several installed versions comes first.
+pub(super) fn matching_directories(pattern: &glob::Pattern) -> Vec<PathBuf> {
+    let matches = glob::glob(pattern.as_str()).into_iter().flatten().flatten();
+    let mut matches: Vec<PathBuf> = matches.take(100).collect();
+    // By length first, so that version 15 is above version 9.
+    matches.sort_by_key(|path| std::cmp::Reverse((path.as_os_str().len(), path.clone())));
+    matches
 }

@@ -142,19 +142,19 @@ join {others}
 """
 "#;
 
-fn parse_full(options: &str, text: &str) -> Result<(SystemFile, Details), SystemFileError> {
+fn parse_full(options: &str, text: &str) -> Result<SystemFile, SystemFileError> {
     let path = format!("store.toml{options}");
-    SystemFile::parse_with_details(Path::new(&path), Path::new("/w/store.toml"), text)
+    SystemFile::parse(Path::new(&path), Path::new("/w/store.toml"), text)
 }
 
 #[test]
 fn nodes_are_numbered_consecutively_across_roles() {
-    let (file, mut details) = parse_full("", FULL).expect("a system");
+    let mut file = parse_full("", FULL).expect("a system");
     assert_eq!(
-        (file.count(), details.setup.len(), details.timeouts.start.as_secs()),
+        (file.count(), file.setup.len(), file.timeouts.start.as_secs()),
         (Some(4), 2, 180)
     );
-    let roles = &mut details.roles;
+    let roles = &mut file.roles;
     assert_eq!([1, 2, 6].map(|nodes| roles.total(nodes)), [2, 2, 6]);
     roles.resize(6).expect("five stores");
     let names: Vec<&str> = (1..=7).map(|node| roles.name_of(NodeId(node))).collect();
@@ -170,7 +170,7 @@ fn nodes_are_numbered_consecutively_across_roles() {
 #[test]
 fn options_are_substituted_and_validated() {
     let command = |options| {
-        let (file, _) = parse_full(options, FULL).map_err(|error| error.to_string())?;
+        let file = parse_full(options, FULL).map_err(|error| error.to_string())?;
         let Nodes::Started(node) = file.nodes else {
             panic!("started nodes")
         };
@@ -200,8 +200,9 @@ fn missing_program_error_suggests_fix() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("store.toml");
     std::fs::write(&path, FULL).expect("written");
+    let files = SystemFiles::default();
     let check = |options| {
-        let file = SystemFile::load(Path::new(&format!("{}{options}", path.display())));
+        let file = files.load(Path::new(&format!("{}{options}", path.display())));
         file.expect("a system").require_installed()
     };
     assert_eq!(check(""), Ok(()));
@@ -216,6 +217,27 @@ fn missing_program_error_suggests_fix() {
     std::fs::create_dir(directory.path().join("bin")).expect("created");
     std::os::unix::fs::symlink("/bin/sh", directory.path().join("bin/own-store")).expect("linked");
     assert_eq!(check(":program=own-store"), Ok(()));
+}
+
+#[test]
+fn file_is_read_once_for_all_its_options() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("store.toml");
+    std::fs::write(&path, FULL).expect("written");
+    let files = SystemFiles::default();
+    let first = files.load(&path).expect("a system");
+    assert_eq!(Some(first.sha256()), crate::sha256_file(&path).ok());
+
+    std::fs::remove_file(&path).expect("removed");
+    assert!(Arc::ptr_eq(
+        &first,
+        &files.clone().load(&path).expect("the same system")
+    ));
+    let variant = files.load(format!("{}:sync=off", path.display()).as_ref());
+    let variant = variant.expect("the text is kept");
+    assert_eq!(variant.source(), FULL);
+    assert_ne!(variant.nodes, first.nodes);
+    assert!(SystemFiles::default().load(&path).is_err());
 }
 
 #[test]
@@ -259,10 +281,10 @@ fn mutated_file_parses_or_has_error_with_valid_position() {
         }
         let text: String = text.into_iter().collect();
         match parse_full("", &text) {
-            Ok((_, details)) => {
+            Ok(file) => {
                 accepted += 1;
                 let values = template::Values::default().with_members(vec![template::Values::default()]);
-                details.setup.iter().for_each(|step| drop(step.render(&values)));
+                file.setup.iter().for_each(|step| drop(step.render(&values)));
             }
             Err(error) => {
                 rejected += 1;

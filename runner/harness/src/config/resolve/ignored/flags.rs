@@ -163,12 +163,12 @@ pub(super) const RULES: &[FlagRule] = &[
     },
     IgnoreRule {
         settings: "keep-data",
-        when: |spec, _| spec.checks.extensions.keys.has_key_matching("compose"),
+        when: |spec, _| spec.system.declares(|file| file.has_key("compose")),
         reason: "the volumes of containers are always removed",
     },
     IgnoreRule {
         settings: "keep-data",
-        when: |spec, _| spec.checks.extensions.keys.has_key_matching("hosts"),
+        when: |spec, _| spec.system.declares(|file| file.has_key("hosts")),
         reason: "on SSH hosts, `ssh.keep_data` in the system file decides whether data is kept",
     },
 ];

@@ -12,7 +12,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 
-pub use self::keys::FileKeys;
+pub use self::keys::ignored_keys;
 use crate::config::RunConfig;
 use crate::config::nemesis::schedule::exclusions_broken_by_sequence;
 use crate::config::spec::RunSpec;
@@ -82,7 +82,10 @@ pub struct SettingUsage(BTreeMap<String, Option<&'static str>>);
 impl SettingUsage {
     /// Returns how a run uses its system file and the settings in `given`, which must have no defaults filled in.
     pub fn from_run(given: &RunConfig, spec: &RunSpec) -> Self {
-        let mut usage = spec.checks.extensions.keys.usage(spec.config.crash_test);
+        let file = spec.system.file.as_deref();
+        let mut usage = file
+            .map(|file| keys::usage(file, spec.config.crash_test))
+            .unwrap_or_default();
         for (flag, value) in flags::explicit_flags(given) {
             usage
                 .0

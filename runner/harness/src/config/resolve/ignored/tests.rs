@@ -184,7 +184,8 @@ fn resolve_file(text: &str, mut config: RunConfig) -> RunSpec {
     std::fs::write(&path, text).expect("written");
     std::fs::write(directory.path().join("compose.yaml"), "services: {db: {image: db}}").expect("written");
 
-    let system = tribunal_world_process::System::parse(&path.to_string_lossy(), "real", &[]).expect(text);
+    let system =
+        tribunal_world_process::System::parse(&path.to_string_lossy(), "real", &[], &config.system_files).expect(text);
     let mut registry = Registry::default();
     let request = RunRequest {
         extensions: system.apply_system_file(&mut config, &mut registry).expect(text),
@@ -272,13 +273,15 @@ fn disabling_unavailable_feature_gives_no_warning() {
 #[test]
 fn shipped_systems_have_no_ignored_keys() {
     for shipped in tribunal_world_process::system::Shipped::ALL {
-        let directory = tempfile::tempdir().expect("a directory");
-        let path = directory.path().join("store.toml");
-        std::fs::write(&path, shipped.text()).expect("written");
-
-        let keys = FileKeys::load(&SystemFile::load(&path).expect(shipped.name)).expect(shipped.name);
+        let path = std::path::Path::new("/x/store.toml");
+        let file = SystemFile::parse(path, path, &shipped.text()).expect(shipped.name);
         for is_crash_test in [false, true] {
-            assert_eq!(keys.usage(is_crash_test).ignored_settings(), [], "{}", shipped.name);
+            assert_eq!(
+                keys::usage(&file, is_crash_test).ignored_settings(),
+                [],
+                "{}",
+                shipped.name
+            );
         }
     }
 }

@@ -70,7 +70,7 @@ impl<W: World> Prober<'_, W> {
         let has_few_voters = self.voters.len() < 2 && !bystanders.is_empty();
         let cluster = QuorumProbes {
             voters: self.voters.clone(),
-            replicas: spec.system.replicas.unwrap_or(usize::MAX).min(self.voters.len()),
+            replicas: spec.system.replicas().unwrap_or(usize::MAX).min(self.voters.len()),
             bystanders,
             promises_failover: rules.failover_bound.is_some(),
             ..QuorumProbes::default()
@@ -110,8 +110,8 @@ impl<W: World> Prober<'_, W> {
             kinds: self.writers.kinds(),
             measures,
             forces_failover: !spec.has_walk() && !is_repeated,
-            failover_bound: (is_elected || spec.system.promises_failover).then(|| spec.failover_bound()),
-            has_one_leader: is_elected || !measures && spec.system.replicas.is_none(),
+            failover_bound: (is_elected || spec.system.promises_failover()).then(|| spec.failover_bound()),
+            has_one_leader: is_elected || !measures && spec.system.replicas().is_none(),
             can_pause: self.faults.allows_any(Means::Pause),
             can_cut: self.faults.allows_any(Means::Cut),
             can_hold_syncs: spec.cluster.can_hold_syncs,

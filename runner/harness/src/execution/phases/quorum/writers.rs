@@ -115,7 +115,7 @@ impl<'a, W: World> Writers<'a, W> {
                 .flatten()
                 .filter(|one| one.is_acknowledged())
                 .collect_vec();
-            let responding = match run.spec.system.routes_to_leader {
+            let responding = match run.spec.system.routes_to_leader() {
                 true => attempts.iter().flatten().count(),
                 false => served.len(),
             };
@@ -341,7 +341,7 @@ impl<'a, W: World> NodeWriters<'a, W> {
         }
 
         // The fault may block reads, so the client that will need a version reads it now.
-        if kind == WriteKind::CompareAndSet && run.spec.system.has_versions {
+        if kind == WriteKind::CompareAndSet && run.spec.system.has_versions() {
             let read = self.clients[0].state.generator.read(&plain.key);
             self.clients[index]
                 .send(read, timeout)

@@ -66,7 +66,7 @@ pub(super) struct WalkRemains {
 impl<W: World> PhaseRunner<'_, W> {
     pub(super) fn walk_rules(&self, target: &W::Target) -> WalkRules {
         let spec = self.spec;
-        let promises_failover = spec.system.promises_failover || spec.system.leadership == Leadership::Elected;
+        let promises_failover = spec.system.promises_failover() || spec.system.leadership == Leadership::Elected;
 
         let mut rules = WalkRules::default();
         rules.supporting = target.nodes();
@@ -102,8 +102,8 @@ impl<W: World> PhaseRunner<'_, W> {
     fn can_compare_under_faults(&self) -> bool {
         let system = &self.spec.system;
         let has_leader =
-            system.promises_failover || matches!(system.leadership, Leadership::Elected | Leadership::Named);
-        system.can_dump_replicas && has_leader && self.spec.config.max_outage.is_none()
+            system.promises_failover() || matches!(system.leadership, Leadership::Elected | Leadership::Named);
+        system.can_dump_replicas() && has_leader && self.spec.config.max_outage.is_none()
     }
 
     /// A comparison delays the schedule, which triggers, sequences and fixed timing do not allow.

@@ -183,7 +183,7 @@ impl<'a, W: World> ClientPool<'a, W> {
     /// If clients are routed, followers get their reads from `follower_reads`, at a much lower rate. A deposed
     /// leader that still takes writes gets these.
     pub(crate) fn may_read(&self, node: NodeId) -> bool {
-        !self.run.spec.system.routes_to_leader || self.nodes.get(&node).is_some_and(|clients| clients.accepts_writes)
+        !self.run.spec.system.routes_to_leader() || self.nodes.get(&node).is_some_and(|clients| clients.accepts_writes)
     }
 
     /// Returns a request that has ended, without waiting for one.
@@ -194,7 +194,7 @@ impl<'a, W: World> ClientPool<'a, W> {
 
         // Some servers have a small pool of threads, each of which an idle connection would block.
         let idle = self.clients_of(request.node).connected.len();
-        let disconnects = self.run.spec.system.has_declared_client && idle >= IDLE_CONNECTIONS_MAX;
+        let disconnects = self.run.spec.system.has_declared_client() && idle >= IDLE_CONNECTIONS_MAX;
         if disconnects {
             state.client = (self.new_client)(request.node, state.lane.index).client;
             state.client.stay_at_node();
@@ -224,7 +224,7 @@ impl<'a, W: World> ClientPool<'a, W> {
     pub(crate) async fn is_restarting(&mut self, node: NodeId) -> bool {
         self.clients_of(node).accepts_writes = false;
         let is_starting = self.run.recorder.has_starting_node();
-        if !is_starting || !self.run.spec.system.has_declared_client || !self.run.world.nodes().contains(&node) {
+        if !is_starting || !self.run.spec.system.has_declared_client() || !self.run.world.nodes().contains(&node) {
             return is_starting;
         }
 

@@ -53,7 +53,7 @@ ignore = "^hello"
 fn parse(keys: &str) -> Result<Option<Arc<ClientDeclaration>>, SystemFileError> {
     let text = format!("node.command = 'server'\n[client]\n{keys}");
     let path = Path::new("/x/store.toml");
-    SystemFile::parse_with_details(path, path, &text).map(|(_, details)| details.declared)
+    SystemFile::parse(path, path, &text).map(|file| file.client.declared)
 }
 
 fn http(status: u16, body: &str) -> String {

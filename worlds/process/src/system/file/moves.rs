@@ -116,6 +116,7 @@ words!(Awaited for Until: Write = Until::Write, Election = Until::Election, Noth
 pub struct MoveError;
 
 impl MoveTable {
+    /// Describes a move, with its times rounded.
     pub fn new(one: &Move) -> Self {
         let rounded = |failovers: f64| (failovers * 100.0).round() / 100.0;
         Self {
@@ -137,6 +138,7 @@ impl MoveTable {
         }
     }
 
+    /// Returns the move, if its numbers are in range.
     pub fn to_move(&self) -> Result<Move, MoveError> {
         let is_time = |failovers: &f64| (0.0..=FAILOVERS_MAX).contains(failovers);
         if ![self.flicker, self.linger, self.rush].iter().all(is_time) || self.burst > BURST_MAX {
@@ -162,7 +164,6 @@ impl MoveTable {
     }
 
     /// Returns the move as an inline table of TOML.
-    #[cfg(feature = "bundled")]
     pub fn to_toml(&self) -> String {
         let mut text = String::new();
         let written = self.serialize(toml::ser::ValueSerializer::new(&mut text));
@@ -174,21 +175,26 @@ impl MoveTable {
 /// The moves that a failing run has made.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct MadeMoves {
+    /// The moves, in order.
     pub moves: Vec<MadeMove>,
 }
 
+/// A move that a run has made.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct MadeMove {
     /// Its start in the history.
     pub time_ns: u64,
+    /// The move.
     #[serde(rename = "move")]
     pub table: MoveTable,
 }
 
 impl MadeMoves {
+    /// The name of the file in a run directory.
     pub const FILE: &str = "walk.json";
 
-    pub(crate) fn new(moves: &[(u64, Move)]) -> Self {
+    /// Describes moves, each with the time of its start.
+    pub fn new(moves: &[(u64, Move)]) -> Self {
         let moves = moves.iter().map(|(time_ns, one)| MadeMove {
             time_ns: *time_ns,
             table: MoveTable::new(one),
