@@ -12,7 +12,7 @@ use crate::record::Record;
 pub struct Manifest {
     /// Arguments of the command line.
     pub argv: Vec<String>,
-    /// Every setting by the name of its flag, defaults included.
+    /// Every setting that applies to the run, by the name of its flag, defaults included.
     pub config: BTreeMap<String, String>,
     /// The seed.
     pub seed: u64,

@@ -279,6 +279,11 @@ impl RunSpec {
         self.system.takes_extra_clients && !self.config.no_pile_ups && !self.config.crash_test && self.clients.count > 1
     }
 
+    /// Returns true if Tribunal passes the heartbeat interval and the election timeout to the nodes.
+    pub(crate) fn sets_timers(&self) -> bool {
+        self.system.takes_etcd_flags() || self.system.has_virtual_time
+    }
+
     /// Returns true if the system promises to survive a kill of all its nodes.
     pub fn may_kill_all(&self) -> bool {
         let mut exclusions = self.nemesis.exclusions.iter();

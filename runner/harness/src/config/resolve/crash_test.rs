@@ -74,7 +74,7 @@ pub(crate) fn restrict_settings(config: &mut RunConfig, system: &SystemTraits) -
 }
 
 /// Every recovery waits for an election. A single node need not hear from others before it elects itself.
-fn default_heartbeat(nodes: u16) -> Duration {
+pub(super) fn default_heartbeat(nodes: u16) -> Duration {
     Duration::from_millis(if nodes == 1 { 10 } else { 30 })
 }
 

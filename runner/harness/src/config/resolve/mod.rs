@@ -121,10 +121,6 @@ pub(crate) fn resolve(
         network: capabilities.network.unwrap_or_default(),
         upgrade_to: capabilities.upgrade_to.clone(),
     };
-    ensure!(
-        cluster.election_timeout >= cluster.heartbeat * 5,
-        "--election-timeout must be at least five times --heartbeat-interval"
-    );
 
     let clients = ClientSpec {
         roles: tribunal_workload::FunctionRoles::default(),
@@ -198,6 +194,10 @@ pub(crate) fn resolve(
         unavailable: Vec::from_iter(fallback),
     };
 
+    ensure!(
+        spec.cluster.election_timeout >= spec.cluster.heartbeat * 5 || !spec.sets_timers(),
+        "--election-timeout must be at least five times --heartbeat-interval"
+    );
     if profile.rotates_keys {
         spec.system.key_rotation = Some(KeyRotation::default());
     }
@@ -222,6 +222,10 @@ pub(crate) fn resolve(
     limits::finish(&mut spec, &given_limits);
 
     record_resolved_defaults(&mut spec, defaults);
+    spec.omit_inapplicable_settings(match spec.config.crash_test {
+        true => crash_test::default_heartbeat(spec.cluster.nodes) * 5,
+        false => defaults.election_timeout,
+    });
     if request.selection.is_generated {
         spec.omit_ignored_flags();
     }

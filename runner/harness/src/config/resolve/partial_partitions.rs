@@ -95,8 +95,7 @@ impl RunSpec {
     /// Returns the time for which one partition of the run lasts, if Tribunal does not know the system's timeouts. The
     /// system may give up on a link only after the longest of them, which the bound has to cover anyway.
     pub(crate) fn partial_partition_long_hold(&self) -> Option<Duration> {
-        let has_known_timeouts = self.system.has_virtual_time || self.system.takes_etcd_flags();
-        (!has_known_timeouts).then(|| self.failover_bound().max(self.partial_partition_hold()))
+        (!self.sets_timers()).then(|| self.failover_bound().max(self.partial_partition_hold()))
     }
 }
 

@@ -143,12 +143,12 @@ pub(super) const RULES: &[FlagRule] = &[
     // The cluster
     IgnoreRule {
         settings: "heartbeat-interval snapshot-count",
-        when: |spec, _| !configures_nodes(spec),
+        when: |spec, _| !spec.sets_timers(),
         reason: "Tribunal passes it only to `--system etcd` and the bundled store",
     },
     IgnoreRule {
         settings: "election-timeout",
-        when: |spec, _| !configures_nodes(spec) && !has_faults(spec),
+        when: |spec, _| !spec.sets_timers() && !has_faults(spec),
         reason: "for this system, it only sets the length of faults, and the test injects none",
     },
     IgnoreRule {
@@ -189,7 +189,11 @@ pub(super) fn ignore_reason(flag: &str, value: &str, spec: &RunSpec) -> Option<&
     if OFF.contains(&(flag, value)) {
         return None;
     }
+    matching_reason(flag, value, spec)
+}
 
+/// Returns the reason of the first rule that matches, even for a value that turns a feature off.
+pub(super) fn matching_reason(flag: &str, value: &str, spec: &RunSpec) -> Option<&'static str> {
     let mut rules = RULES.iter().filter(|rule| rule.names().any(|name| name == flag));
     rules.find(|rule| (rule.when)(spec, value)).map(|rule| rule.reason)
 }
@@ -262,8 +266,4 @@ fn has_only_timed_pauses(spec: &RunSpec) -> bool {
         && nemesis.custom.is_empty()
         && nemesis.overlap == 1
         && nemesis.triggers.is_empty()
-}
-
-fn configures_nodes(spec: &RunSpec) -> bool {
-    spec.system.takes_etcd_flags() || spec.system.has_virtual_time
 }

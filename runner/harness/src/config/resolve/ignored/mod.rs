@@ -11,6 +11,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 pub use self::keys::ignored_keys;
 use crate::config::RunConfig;
@@ -26,6 +27,21 @@ const DRAWN_FLAGS: [&str; 7] = [
     "fault-timing",
     "overlap",
     "exclude",
+];
+
+/// The flags whose effect depends on the system, the workload or the kind of test, and not on the faults. A run that was
+/// shrunk has other faults than those that its record draws.
+const SYSTEM_FLAGS: [&str; 10] = [
+    "heartbeat-interval",
+    "snapshot-count",
+    "keys",
+    "write-once-keys",
+    "value-bytes",
+    "read-share",
+    "rate",
+    "load",
+    "op-timeout",
+    "min-ok",
 ];
 
 /// A condition under which some settings have no effect.
@@ -122,6 +138,21 @@ impl SettingUsage {
 }
 
 impl RunSpec {
+    /// Removes the settings that do not apply to this system and workload from the record, which reports quote.
+    pub(super) fn omit_inapplicable_settings(&mut self, usual_election_timeout: Duration) {
+        for flag in SYSTEM_FLAGS {
+            let value = self.record.flags.get(flag);
+            if value.is_some_and(|value| flags::matching_reason(flag, value, self).is_some()) {
+                self.record.flags.remove(flag);
+            }
+        }
+
+        // For other systems, it only scales the faults. A repetition needs that only if the user has chosen it.
+        if !self.sets_timers() && self.cluster.election_timeout == usual_election_timeout {
+            self.record.flags.remove("election-timeout");
+        }
+    }
+
     /// Removes drawn flags without an effect from the command that repeats the run, which would warn about them.
     pub(super) fn omit_ignored_flags(&mut self) {
         for flag in DRAWN_FLAGS {

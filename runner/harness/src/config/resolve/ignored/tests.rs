@@ -265,6 +265,24 @@ fn each_rule_warns_only_where_the_key_is_ignored() {
 }
 
 #[test]
+fn record_has_only_settings_that_apply() {
+    let checked = ["election-timeout", "heartbeat-interval", "keys", "value-bytes"];
+    let recorded = |spec: RunSpec| checked.iter().filter(|flag| spec.record.flags.contains_key(**flag)).join(" ");
+    assert_eq!(recorded(resolved(&[], |_| {}).expect("the defaults")), checked.join(" "));
+
+    for (flags, expected) in [
+        ("--nemesis=kill", "keys"),
+        ("--workload=own --keys=3", ""),
+        ("--heartbeat-interval=10ms --election-timeout=60ms", "election-timeout keys"),
+    ] {
+        let spec = resolve_file(&system_file("local"), RunConfig::from_words(&Vec::from_iter(flags.split(' '))));
+        let again = RunConfig::from_flags(&spec.record.flags).expect("its own record");
+        assert_eq!(resolve_file(&system_file("local"), RunConfig { system: None, ..again }).schedule(), spec.schedule());
+        assert_eq!(recorded(spec), expected, "{flags}");
+    }
+}
+
+#[test]
 fn disabling_unavailable_feature_gives_no_warning() {
     let case = "local --crash-test --value-bytes=0 --load=steady --overlap=1 --exclude=none --fault-timing=fixed";
     assert_eq!(warnings(case, ""), "");
