@@ -23,7 +23,6 @@ use super::plan::NodeRoles;
 use super::symptom::Symptom;
 use super::tour::TourLog;
 use tribunal_harness::checks::load::{MachineLoad, SAMPLE_INTERVAL};
-use tribunal_harness::config::client::ClientChoice;
 use tribunal_harness::config::nemesis::trigger_set::KILL;
 use tribunal_harness::config::spec::RunSpec;
 use tribunal_harness::config::variation::SettingsVariation;
@@ -126,8 +125,9 @@ impl<'a> ClusterExecutor<'a> {
             .backend
             .driver()
             .crash_test_cluster(&spec, &mut variation.options, &dir)?;
-        config.built_in =
-            ClientChoice::from_spec(&spec).map(|choice| Arc::new(BuiltInClient::new(choice.api, choice.options, None)));
+        config.built_in = spec
+            .built_in_client()
+            .map(|choice| Arc::new(BuiltInClient::new(choice.api, choice.options, None)));
         config.network = spec.cluster.network;
         config.workload = Some(spec.clients.workload.name().to_owned());
         config.etcd_flags.clone_from(&spec.config.etcd_flag);

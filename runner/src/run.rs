@@ -23,7 +23,7 @@ pub fn run_processes<'a>(
     progress: &'a dyn Progress,
     interrupt: BoxFuture<'static, ()>,
 ) -> LocalBoxFuture<'a, Result<(Report, PathBuf), RunError>> {
-    match test.spec.config.crash_test {
+    match test.spec.kind.is_crash() {
         true => Box::pin(async {
             let (report, dir, _) = tribunal_crash::run(test, None, policy, progress, interrupt).await?;
             Ok((report, dir))

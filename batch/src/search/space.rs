@@ -241,7 +241,7 @@ impl SearchSpace {
             backend, spec: usual, ..
         } = resolve(&|_| {})?;
         ensure!(
-            !usual.system.has_virtual_time,
+            !usual.kind.is_simulated(),
             "a search runs real processes; to search in simulation, use `tribunal simulate`"
         );
         let extensions = &usual.checks.extensions;
@@ -295,7 +295,7 @@ impl SearchSpace {
             }
             None => {}
         }
-        let mut kinds = tribunal_harness::config::nemesis::schedule::nemesis_plan(&widest).applicable();
+        let mut kinds = tribunal_harness::config::spec::schedule::nemesis_plan(&widest).applicable();
         kinds.retain(|kind| {
             ToleranceAssumption::from_fault_kind(*kind).is_none_or(|needed| !forbidden.contains(&needed))
         });

@@ -50,7 +50,7 @@ impl SearchSpace {
 
         let test = Test::new(&config, &Registry::default(), &CallerOptions::for_generated_test())?;
         let spec = &test.spec;
-        let applicable = tribunal_harness::config::nemesis::schedule::nemesis_plan(spec).applicable();
+        let applicable = tribunal_harness::config::spec::schedule::nemesis_plan(spec).applicable();
         if let Some(kind) = spec.nemesis.kinds.difference(&applicable).next() {
             anyhow::bail!("a cluster of {} is too small for {kind}", spec.cluster.nodes);
         }

@@ -60,9 +60,7 @@ pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
         _ => answer!("       {text}"),
     };
     let interrupted = interrupt::install_flag()?;
-    let op_timeout = args
-        .op_timeout
-        .or(file.timeouts.operation);
+    let op_timeout = args.op_timeout.or(file.timeouts.operation);
     let op_timeout = op_timeout.unwrap_or(tribunal_harness::config::RunConfig::DEFAULT_OP_TIMEOUT);
     let is_single = file.count() == Some(1);
     let Some(diagnosis) = check_system(file, op_timeout, &args.runs_dir, &interrupted, &print)? else {

@@ -162,7 +162,7 @@ pub(crate) fn check_and_report(
         })?;
     }
 
-    let real_nodes = (!spec.system.has_virtual_time).then_some(RealNodes {
+    let real_nodes = (!spec.kind.is_simulated()).then_some(RealNodes {
         dir: dir.path(),
         events: &events,
         power_losses: &finished.seen.power_losses,

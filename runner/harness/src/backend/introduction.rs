@@ -37,7 +37,7 @@ impl Test {
 }
 
 fn faults(spec: &RunSpec) -> String {
-    if spec.config.crash_test {
+    if spec.kind.is_crash() {
         return "power failures".to_owned();
     }
 
@@ -84,13 +84,13 @@ fn faults(spec: &RunSpec) -> String {
 }
 
 fn duration(spec: &RunSpec) -> String {
-    if spec.system.has_virtual_time {
+    if spec.kind.is_simulated() {
         return format!("this simulates {}", humantime::format_duration(spec.time_limit));
     }
 
     let probes = u32::from(spec.config.quorum.is_some()) + u32::from(spec.config.partial_partitions);
     let usual = spec.time_limit.saturating_add(OVERHEAD + PROBES * probes);
-    let may_take_longer = spec.nemesis.adaptive_timing.is_some() || spec.config.crash_test;
+    let may_take_longer = spec.nemesis.adaptive_timing.is_some() || spec.kind.is_crash();
     let condition = if may_take_longer {
         ", or longer on a slow store"
     } else {

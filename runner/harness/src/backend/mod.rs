@@ -29,7 +29,7 @@ use crate::checks::observations::Observations;
 use crate::config::capabilities::{Capabilities, SystemTraits};
 use crate::config::extensions::Extensions;
 use crate::config::settings::values::WorldName;
-use crate::config::spec::RunSpec;
+use crate::config::spec::{RunSpec, TestKind};
 use crate::config::{Registry, RunConfig};
 use crate::execution::ActiveRun;
 use crate::output::RunError;
@@ -97,6 +97,11 @@ impl Backend {
 
 /// The steps of a run that depend on its backend, in the order in which they happen.
 pub trait BackendDriver {
+    /// Returns the kind of test that these settings have on this backend.
+    fn kind(&self, config: &RunConfig) -> TestKind {
+        TestKind::of_real_nodes(config)
+    }
+
     /// Returns the facts about the system that do not depend on the machine.
     fn traits(&self) -> SystemTraits;
 

@@ -24,7 +24,7 @@ impl RunConfig {
             ));
         }
         let requests = &spec.requested.faults;
-        let mut applicable = crate::config::nemesis::schedule::nemesis_plan(spec).applicable();
+        let mut applicable = crate::config::spec::schedule::nemesis_plan(spec).applicable();
         // A walk upgrades the nodes itself, so the schedule does not.
         applicable.extend(
             spec.cluster

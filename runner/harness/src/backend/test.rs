@@ -77,6 +77,7 @@ impl Test {
         let is_sequence_file = |name: &&str| name.to_ascii_lowercase().ends_with(".toml") && !name.contains(',');
         let sequence_file = config.nemesis.as_deref().map(str::trim).filter(is_sequence_file);
         let request = RunRequest {
+            kind: backend.driver().kind(&config),
             sequence_file: sequence_file
                 .map(|path| SequenceFile::load(path.as_ref()))
                 .transpose()?,
@@ -150,7 +151,7 @@ impl Test {
 
     /// Returns true if the test runs in virtual time, on the calling thread, and can be replayed exactly.
     pub fn has_virtual_time(&self) -> bool {
-        self.spec.system.has_virtual_time
+        self.spec.kind.is_simulated()
     }
 
     /// Returns the faults that the test injects, apart from those that triggers start.

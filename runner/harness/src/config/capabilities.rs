@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use tribunal_history::{FaultKind, Schedule};
-use tribunal_workload::Mix;
+use tribunal_history::FaultKind;
 use tribunal_workload::definition::Protocol;
 use tribunal_world_process::system::file::{Route, StatusChecks, SystemFile, Timeouts};
 use tribunal_world_process::{NetworkMode, System};
@@ -14,7 +13,6 @@ use tribunal_world_process::{NetworkMode, System};
 use crate::config::client::ClientChoice;
 use crate::config::quorum::QuorumPromise;
 use crate::config::settings::values::PerNode;
-use crate::config::spec::RunSpec;
 
 /// What a backend can do on this machine.
 pub struct Capabilities {
@@ -69,20 +67,12 @@ impl Capabilities {
 pub enum BackendFeature {
     /// The system's own client can run built-in workloads.
     BuiltInWorkloads,
-    /// `--network`
-    NetworkChoice,
     /// `--disk volatile`
     VolatileDisk,
-    /// `--upgrade-to`
-    Upgrade,
     /// `--snapshot-count` and `--snapshot-catchup-entries`
     SnapshotSettings,
     /// `--snapshot-catchup-entries`
     CatchupEntries,
-    /// `--lie`
-    Lie,
-    /// `--fail-fast`
-    FailFast,
     /// `--overlap`, `--exclude` and sequences.
     FaultComposition,
     /// `--trigger`
@@ -202,16 +192,8 @@ pub struct SystemTraits {
     pub promises_progress_on_slow_links: bool,
     /// The same for a connected majority.
     pub promises_progress_under_partial_partitions: bool,
-    /// True if the run is a function of its seed, and takes no more real time than it needs to compute.
-    pub has_virtual_time: bool,
     /// The id of the property about the final reads.
     pub final_reads_id: &'static str,
-    /// Draws the faults from the seed.
-    pub draw_schedule: fn(&RunSpec) -> Schedule,
-    /// Returns the number of nodes that can join the cluster.
-    pub spares: fn(&RunSpec) -> u16,
-    /// Returns the mix of operations for a seed and the number of a client.
-    pub client_mix: fn(u64, u32) -> Mix,
 }
 
 impl SystemTraits {
@@ -238,11 +220,7 @@ impl SystemTraits {
             takes_extra_clients: false,
             promises_progress_on_slow_links: false,
             promises_progress_under_partial_partitions: false,
-            has_virtual_time: false,
             final_reads_id: "final-reads",
-            draw_schedule: crate::config::nemesis::schedule::draw,
-            spares: crate::config::nemesis::schedule::spare_node_count,
-            client_mix: |_, _| Mix::default(),
         }
     }
 
@@ -262,7 +240,7 @@ impl SystemTraits {
 
     /// Returns true if the nodes are real processes of etcd or the bundled store.
     pub fn takes_etcd_flags(&self) -> bool {
-        self.file.is_none() && self.built_in_client.is_none() && !self.has_virtual_time
+        self.file.is_none() && self.built_in_client.is_none() && self.disk != DiskModel::Simulated
     }
 }
 

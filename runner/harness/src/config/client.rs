@@ -11,8 +11,6 @@ use tribunal_workload::definition::Protocol;
 use tribunal_workload::{Call, Client, Exchange, Failure, Response, Service, ServiceResponse};
 use tribunal_world_process::{Cluster, ProcessWorld};
 
-use crate::config::spec::RunSpec;
-
 /// A node of the running cluster.
 #[derive(Clone, Debug)]
 pub struct Node {
@@ -204,18 +202,4 @@ impl<C: Client> ErasedClient for C {
 pub struct ClientChoice {
     pub api: &'static Api,
     pub options: Options,
-}
-
-impl ClientChoice {
-    /// Returns the built-in client of a run's system, with the settings of that run.
-    pub fn from_spec(spec: &RunSpec) -> Option<Self> {
-        let Self { api, options } = spec.system.built_in_client.clone()?;
-        let options = Options {
-            seed: spec.seed,
-            workload: spec.clients.workload.name().to_owned(),
-            isolation: spec.config.isolation_level().or(options.isolation),
-            ..options
-        };
-        Some(Self { api, options })
-    }
 }

@@ -8,7 +8,7 @@ use tribunal_history::names::UnknownName;
 use tribunal_workload::definition::{Protocol, Workload};
 
 use crate::config::client::SystemClient;
-use crate::config::{Check, ClientFactory, Fault};
+use crate::config::{Check, ClientFactory, Fault, Injection};
 
 /// The parts that a test can name. [`Registry::default`] has the built-in ones. Adding a part replaces an earlier one
 /// with the same name.
@@ -40,7 +40,7 @@ impl Default for Registry {
         for kind in FaultKind::ALL {
             registry.add_fault(kind);
         }
-        registry.add_fault(crate::config::nemesis::walk::MajorityWalk);
+        registry.add_fault(MajorityWalk);
         registry
     }
 }
@@ -149,4 +149,20 @@ impl<T: ?Sized> Entries<T> {
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.entries.iter().map(|(_, entry)| &**entry)
     }
+}
+
+/// The walk's entry in the registry, which makes its name known to flags and sequences.
+struct MajorityWalk;
+
+impl Fault for MajorityWalk {
+    fn name(&self) -> &str {
+        tribunal_nemesis::walk::NAME
+    }
+
+    fn about(&self) -> &str {
+        "connects one bare majority after another, and often restarts the node that they share"
+    }
+
+    /// The nemesis performs the walk itself.
+    fn inject(&self, _: &mut Injection<'_>) {}
 }

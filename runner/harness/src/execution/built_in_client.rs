@@ -30,7 +30,7 @@ pub struct ActiveClient {
 impl ActiveClient {
     /// Creates the client of a run, if its system has a built-in one.
     pub(crate) fn for_run(spec: &RunSpec, dir: &Path, recorder: &Recorder) -> Option<Self> {
-        let ClientChoice { api, options } = ClientChoice::from_spec(spec)?;
+        let ClientChoice { api, options } = spec.built_in_client()?;
         let path = dir.join(statements::FILE);
         let file = Arc::new(Mutex::new(tribunal_history::file::create(&path).map(BufWriter::new)));
         let recorder = recorder.clone();

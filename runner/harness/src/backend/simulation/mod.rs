@@ -21,33 +21,22 @@ use super::{BackendDriver, NO_TRIGGERS, command_for_run_dir};
 use crate::checks::observations::Observations;
 use crate::config::capabilities::{BackendFeature, Capabilities, Defaults, DiskModel, ReplicaComparison, SystemTraits};
 use crate::config::settings::values::PerNode;
-use crate::config::spec::RunSpec;
+use crate::config::spec::{RunSpec, SeededChoices, TestKind};
 use crate::config::{RunConfig, planted};
 use crate::execution::ActiveRun;
 use crate::output::RunError;
 
+const KIND: TestKind = TestKind::Simulated(&SeededChoices {
+    schedule: draw_schedule,
+    spares: swarm::spares,
+    client_mix: swarm::role,
+});
+
 /// The features that a simulation lacks, each with the error for requesting it.
-const MISSING_FEATURES: [(BackendFeature, &str); 8] = [
-    (
-        BackendFeature::NetworkChoice,
-        "the simulation has its own network; remove --network",
-    ),
-    (
-        BackendFeature::Upgrade,
-        "--upgrade-to does not work in simulation; remove it or --world",
-    ),
+const MISSING_FEATURES: [(BackendFeature, &str); 4] = [
     (
         BackendFeature::SnapshotSettings,
         "in simulation, the seed chooses the snapshot settings; remove the --snapshot-* flags",
-    ),
-    (
-        BackendFeature::Lie,
-        "--lie does not work in simulation; use --defect instead, or remove --world",
-    ),
-    (
-        BackendFeature::FailFast,
-        "--fail-fast does not apply to one simulated run; to stop at the first failing seed, use `tribunal simulate \
-         --fail-fast`",
     ),
     (
         BackendFeature::FaultComposition,
@@ -88,15 +77,15 @@ pub(super) fn resolve_simulation_settings(system: &System, config: &RunConfig, s
 }
 
 impl BackendDriver for Simulated {
+    fn kind(&self, _config: &RunConfig) -> TestKind {
+        KIND
+    }
+
     fn traits(&self) -> SystemTraits {
         SystemTraits {
             // Until the end, the auditor compares them at every step.
             replica_comparison: ReplicaComparison::AtEnd,
             disk: DiskModel::Simulated,
-            has_virtual_time: true,
-            draw_schedule,
-            spares: |spec| swarm::spares(spec.seed, spec.cluster.nodes),
-            client_mix: swarm::role,
             ..SystemTraits::new(format!("builtin {} in simulation", env!("CARGO_PKG_VERSION")))
         }
     }
@@ -163,7 +152,7 @@ fn draw_schedule(spec: &RunSpec) -> Schedule {
             interval: spec.config.nemesis_interval.or(Some(mix.interval)),
             points: points::ALL.iter().map(|point| point.name.to_owned()).collect(),
             rare_points: rare_points.map(|point| point.name.to_owned()).collect(),
-            ..crate::config::nemesis::schedule::nemesis_plan(spec)
+            ..crate::config::spec::schedule::nemesis_plan(spec)
         },
         &[],
     );

@@ -45,10 +45,10 @@ impl Test {
         let simulated = settings_from_record(record)?;
         let workload: Workload = record.workload.parse()?;
         let check = Registry::default().checks().get(workload.specification())?;
-        let spec = self
-            .spec
-            .for_replay(record)
-            .with_workload(Arc::new(workload), check, simulated.traits());
+        let spec =
+            self.spec
+                .for_replay(record)
+                .with_workload(Arc::new(workload), check, simulated.traits(), super::KIND);
         Ok(Self::from_spec(Backend::Simulation(Box::new(simulated)), spec))
     }
 

@@ -141,7 +141,7 @@ impl RunCoverage<'_> {
 
     /// Returns the names of all faults and requests that never took effect, each with the reason.
     fn untested_faults(&self) -> BTreeMap<&str, UntestedFaultReason> {
-        let applicable = crate::config::nemesis::schedule::nemesis_plan(self.spec).applicable();
+        let applicable = crate::config::spec::schedule::nemesis_plan(self.spec).applicable();
         let mut untested = BTreeMap::new();
         untested.extend(
             self.spec

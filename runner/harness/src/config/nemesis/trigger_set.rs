@@ -3,7 +3,6 @@
 use tribunal_history::{Fault, Select, Step};
 
 use super::trigger::{Event, Trigger, TriggerKind};
-use crate::config::spec::RunSpec;
 
 /// A kill whose nodes are chosen later.
 pub const KILL: Fault = Fault::Kill { select: Select::All };
@@ -32,12 +31,4 @@ impl TriggerSet {
     pub fn is_empty(&self) -> bool {
         self.triggers.is_empty() && self.steps.is_empty() && !self.is_observed
     }
-}
-
-/// Returns true unless the exclusions forbid this target for this fault.
-pub(crate) fn may_target(spec: &RunSpec, fault: &Fault, select: &Select) -> bool {
-    let exclusions = spec.nemesis.exclusions.iter();
-    exclusions
-        .filter(|exclusion| exclusion.applies_to(fault))
-        .all(|exclusion| exclusion.instead_of(select, spec.cluster.nodes).as_ref() == Some(select))
 }

@@ -43,13 +43,10 @@ pub const CLUSTER_TIME_LIMIT: Duration = Duration::from_secs(120);
 
 /// Sets what a crash test implies: volatile disks, and no faults but its own.
 pub(crate) fn restrict_settings(config: &mut RunConfig, system: &SystemTraits) -> anyhow::Result<()> {
-    let is_none = |name: &String| name == "none";
-    ensure!(
-        config.nemesis.iter().chain(&config.trigger).all(is_none) && config.lie.is_none(),
-        "a crash test chooses its own faults; remove --nemesis, --trigger and --lie"
-    );
-    config.nemesis = Some("none".to_owned());
-    config.trigger = vec!["none".to_owned()];
+    config.nemesis.get_or_insert_with(|| "none".to_owned());
+    if config.trigger.is_empty() {
+        config.trigger.push("none".to_owned());
+    }
     config.disk = Some("volatile".to_owned());
 
     let nodes = *config.nodes.get_or_insert(1);

@@ -9,6 +9,7 @@ mod limits;
 mod nemesis;
 pub mod partial_partitions;
 mod quorum;
+mod rejected;
 pub mod slow_links;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -39,7 +40,7 @@ use crate::config::nemesis::tables::SequenceFile;
 use crate::config::settings::values::{LoadShape, consistency_model};
 use crate::config::spec::{
     CheckSpec, ClientLimits, ClientSpec, ClusterSpec, ExplicitlyRequested, NemesisSpec, OptionalFeature, PileUpSpec,
-    RunRecord, RunSpec, UnavailableFeature,
+    RunRecord, RunSpec, TestKind, UnavailableFeature,
 };
 use crate::config::{Check, ClientFactory, Registry, RunConfig};
 use crate::verdict::untested::CoverageGap;
@@ -56,6 +57,7 @@ const RACERS: u32 = 4;
 /// Everything that the user asked for, with the files that it names already read.
 pub(crate) struct RunRequest<'a> {
     pub config: RunConfig,
+    pub kind: TestKind,
     pub selection: &'a CallerOptions,
     pub extensions: Extensions,
     /// The file that `--nemesis` names, if it names one.
@@ -95,9 +97,12 @@ pub(crate) fn resolve(
     capabilities: Capabilities,
     registry: &Registry,
 ) -> anyhow::Result<RunSpec> {
+    let kind = request.kind;
+    rejected::check_flags(&request.config, kind)?;
+
     let given_limits = request.config.limits();
     slow_links::apply_implied_settings(&mut request.config, &capabilities)?;
-    partial_partitions::apply_implied_settings(&mut request.config, &capabilities, request.seed);
+    partial_partitions::apply_implied_settings(&mut request.config, kind, &capabilities, request.seed);
     let config = &request.config;
     let defaults = &capabilities.defaults;
     require_features(config, &capabilities)?;
@@ -109,7 +114,7 @@ pub(crate) fn resolve(
         .or_else(|| crate::config::planted::workload_for_defects(&config.defect));
     let workload = registry.workloads().get(name.unwrap_or(DEFAULT_WORKLOAD))?;
     let profile = workload.profile();
-    crate::config::planted::require_reachable(&config.defect, workload.name(), capabilities.system.has_virtual_time)?;
+    crate::config::planted::require_reachable(&config.defect, workload.name(), kind.is_simulated())?;
 
     let cluster = ClusterSpec {
         nodes: config.nodes.unwrap_or(defaults.nodes),
@@ -177,6 +182,7 @@ pub(crate) fn resolve(
                 .or((capabilities.system.slowdown > 1).then_some(defaults.op_timeout)),
             ..config.clone()
         },
+        kind,
         system: capabilities.system.clone(),
         seed: request.seed,
         time_limit,
@@ -210,7 +216,9 @@ pub(crate) fn resolve(
     triggers::resolve(&mut spec, &capabilities)?;
     slow_links::schedule_slow_links(&mut spec);
     walk::resolve(&mut spec, &request, &capabilities)?;
-    quorum::resolve(&mut spec, &capabilities)?;
+    if kind.is_live() {
+        quorum::resolve(&mut spec, &capabilities)?;
+    }
     partial_partitions::resolve(&mut spec, &capabilities)?;
     timing::resolve(&mut spec)?;
     check_final_restart(&spec, &capabilities)?;
@@ -222,7 +230,7 @@ pub(crate) fn resolve(
     limits::finish(&mut spec, &given_limits);
 
     record_resolved_defaults(&mut spec, defaults);
-    spec.omit_inapplicable_settings(match spec.config.crash_test {
+    spec.omit_inapplicable_settings(match spec.kind.is_crash() {
         true => crash_test::default_heartbeat(spec.cluster.nodes) * 5,
         false => defaults.election_timeout,
     });
@@ -238,8 +246,8 @@ fn check_final_restart(spec: &RunSpec, capabilities: &Capabilities) -> anyhow::R
     }
 
     ensure!(
-        capabilities.faults.contains(&FaultKind::Kill) && !spec.system.has_virtual_time && !spec.config.crash_test,
-        "--final-restart needs a live run on nodes that Tribunal can kill; leave it out"
+        capabilities.faults.contains(&FaultKind::Kill),
+        "--final-restart needs nodes that Tribunal can kill; leave it out"
     );
     ensure!(
         spec.may_kill_all(),
@@ -333,9 +341,7 @@ fn record_resolved_defaults(spec: &mut RunSpec, defaults: &Defaults) {
 /// Rejects flags for features that the backend lacks.
 fn require_features(config: &RunConfig, capabilities: &Capabilities) -> anyhow::Result<()> {
     let features = [
-        (BackendFeature::NetworkChoice, config.network.is_some()),
         (BackendFeature::VolatileDisk, requests_volatile_disk(config)),
-        (BackendFeature::Upgrade, config.upgrade_to.is_some()),
         (
             BackendFeature::SnapshotSettings,
             config.snapshots() != Snapshots::default(),
@@ -344,23 +350,12 @@ fn require_features(config: &RunConfig, capabilities: &Capabilities) -> anyhow::
             BackendFeature::CatchupEntries,
             config.snapshot_catchup_entries.is_some(),
         ),
-        (BackendFeature::Lie, config.lie.is_some()),
-        (BackendFeature::FailFast, config.fail_fast),
     ];
 
     let system = &capabilities.system;
     ensure!(
         config.etcd_flag.is_empty() || system.takes_etcd_flags(),
         "--etcd-flag needs real nodes of etcd or the bundled store; a system file has its flags in `command`"
-    );
-    ensure!(
-        config.load.is_none() && config.read_share.is_none() && config.delete_share.is_none()
-            || !system.has_virtual_time,
-        "in simulation, the seed chooses the load; remove --load, --read-share and --delete-share"
-    );
-    ensure!(
-        config.crash_state.is_none() || config.crash_test,
-        "--crash-state needs the settings of its crash test; pass the directory to `tribunal rerun`"
     );
 
     if config.isolation.is_some() {

@@ -6,7 +6,7 @@ use anyhow::bail;
 use tribunal_history::FaultKind;
 
 use crate::config::capabilities::Capabilities;
-use crate::config::spec::RunSpec;
+use crate::config::spec::{RunSpec, TestKind};
 use crate::config::{RunConfig, planted};
 
 /// The name of the flag.
@@ -27,8 +27,8 @@ const BOUND_ELECTIONS: u32 = 15;
 const HOLD_ELECTIONS: u32 = 4;
 
 /// Makes the flag a short run of its own, unless other flags choose its faults.
-pub(super) fn apply_implied_settings(config: &mut RunConfig, capabilities: &Capabilities, seed: u64) {
-    let is_single_run = !config.is_part_of_search && !config.crash_test && config.bandwidth.is_none();
+pub(super) fn apply_implied_settings(config: &mut RunConfig, kind: TestKind, capabilities: &Capabilities, seed: u64) {
+    let is_single_run = !config.is_part_of_search && !kind.is_crash() && config.bandwidth.is_none();
     config.partial_partitions |= is_single_run && planted::needs_partial_partitions(&config.defect);
     if !config.partial_partitions {
         return;
@@ -48,7 +48,8 @@ pub(super) fn apply_implied_settings(config: &mut RunConfig, capabilities: &Capa
 /// Rejects the flag where it cannot work, and adds it to the default run of a system file that makes the claim.
 pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
     let config = &spec.config;
-    let is_default_run = config.probes_usual_quorum
+    let is_default_run = spec.kind.is_live()
+        && config.probes_usual_quorum
         && !config.is_part_of_search
         && !config.is_short_of_time
         && config.quorum_experiment.is_none();
@@ -66,9 +67,7 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
 }
 
 fn unmet_requirement(spec: &RunSpec, capabilities: &Capabilities) -> Option<&'static str> {
-    if spec.config.crash_test {
-        Some("a live run; leave it out of a crash test")
-    } else if spec.cluster.nodes < NODES_MIN {
+    if spec.cluster.nodes < NODES_MIN {
         Some("at least 3 nodes; raise --nodes")
     } else if !capabilities.faults.contains(&FaultKind::LinkLoss) {
         Some("control of the links between the nodes, as for the fault link-loss")
@@ -106,16 +105,24 @@ mod tests {
 
     #[test]
     fn only_system_with_unknown_timeouts_gets_a_long_hold() {
-        let long_hold = |has_file: bool, has_virtual_time| {
-            let spec = resolved(&["--partial-partitions", "--liveness-bound=40s"], |_| {});
-            let mut spec = spec.expect("valid flags");
-            spec.system.file = has_file.then(|| system_file(""));
-            spec.system.has_virtual_time = has_virtual_time;
-            spec.partial_partition_long_hold()
+        let flags = ["--partial-partitions", "--liveness-bound=40s"];
+        let long_hold = |file| {
+            let spec = resolved(&flags, |machine| machine.system.file = file);
+            spec.expect("valid flags").partial_partition_long_hold()
         };
-        assert_eq!(long_hold(true, false), Some(Duration::from_secs(40)));
-        assert_eq!(long_hold(false, false), None);
-        assert_eq!(long_hold(false, true), None);
+        assert_eq!(
+            long_hold(Some(system_file(
+                "client.api = 'etcd'\nclient.functions.register = ['read', 'write']"
+            ))),
+            Some(Duration::from_secs(40))
+        );
+        assert_eq!(long_hold(None), None);
+
+        #[cfg(feature = "bundled")]
+        {
+            let simulated = RunConfig::from_words(&["--world=simulation", flags[0]]).test(&Default::default());
+            assert_eq!(simulated.expect("valid flags").spec.partial_partition_long_hold(), None);
+        }
     }
 
     #[test]

@@ -21,8 +21,8 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
     }
 
     ensure!(
-        spec.system.can_probe_quorum && !spec.config.crash_test,
-        "--quorum needs a live run on the processes of a --system; leave it out"
+        spec.system.can_probe_quorum,
+        "--quorum needs the processes of a --system; leave it out"
     );
     let suitable = suitable_workloads(experiment);
     ensure!(

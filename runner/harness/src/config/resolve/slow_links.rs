@@ -37,15 +37,11 @@ pub(super) fn apply_implied_settings(config: &mut RunConfig, capabilities: &Capa
     let is_none = |name: &String| name == "none";
     ensure!(bandwidth >= BANDWIDTH_MIN, "--bandwidth must be at least 8KiB");
     ensure!(
-        !system.has_virtual_time,
-        "in simulation, use `tribunal simulate --slow-links` instead of --bandwidth"
-    );
-    ensure!(
         nodes > 1 && capabilities.faults.contains(&FaultKind::LinkSlow),
         "--bandwidth needs several nodes, and the fault link-slow"
     );
     ensure!(
-        config.nemesis.iter().chain(&config.trigger).all(is_none) && !config.crash_test,
+        config.nemesis.iter().chain(&config.trigger).all(is_none),
         "--bandwidth cannot be combined with other faults; use --nemesis none, without --trigger"
     );
 

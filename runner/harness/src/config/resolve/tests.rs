@@ -37,13 +37,13 @@ fn rejects_explicit_flag_for_unavailable_feature() {
         ("--nemesis=disk-full", "no FUSE"),
         ("--trigger=kill before sync", "no FUSE"),
         ("--nemesis=kill,ring", "ring needs a switch"),
-        ("--lie=stale-read", "no lies here"),
+        ("--snapshot-count=5", "no snapshots here"),
     ] {
         let error = resolved(&[flag], |capabilities| {
             without_fuse(capabilities);
             capabilities.faults.remove(&FaultKind::Ring);
             capabilities.missing_faults = [(FaultKind::Ring, "ring needs a switch".to_owned())].into();
-            capabilities.missing_features = [(BackendFeature::Lie, "no lies here".to_owned())].into();
+            capabilities.missing_features = [(BackendFeature::SnapshotSettings, "no snapshots here".to_owned())].into();
         });
         assert!(error.is_err_and(|error| error.contains(expected)), "{flag}");
     }

@@ -21,7 +21,7 @@ pub(super) fn resolve(spec: &mut RunSpec) -> anyhow::Result<()> {
     let nemesis = &spec.nemesis;
     let leadership = spec.system.leadership;
     // A trigger must be answered at once, and a sequence has the user's times.
-    let can_adapt = !spec.system.has_virtual_time && nemesis.triggers.is_empty() && nemesis.fixed_schedule.is_none();
+    let can_adapt = !spec.kind.is_simulated() && nemesis.triggers.is_empty() && nemesis.fixed_schedule.is_none();
     ensure!(
         can_adapt || config.fault_timing != Some(FaultTiming::Adaptive),
         "--fault-timing adaptive does not apply to simulations, triggers or sequences; leave it out"

@@ -8,7 +8,7 @@ use tribunal_nemesis::Plan;
 use super::nemesis::{check_custom_fault, choose_disks, needs_volatile_disk};
 use crate::config::capabilities::{BackendFeature, Capabilities, Leadership};
 use crate::config::nemesis::trigger::{Event, Target, Trigger, TriggerKind};
-use crate::config::nemesis::trigger_set::{TriggerSet, may_target};
+use crate::config::nemesis::trigger_set::TriggerSet;
 use crate::config::spec::{OptionalFeature, RunSpec};
 
 /// The value of `--trigger` that records crash points without trying them.
@@ -131,7 +131,7 @@ fn validate_trigger(trigger: &Trigger, spec: &mut RunSpec, capabilities: &Capabi
         "add a `leader` command to the system file"
     );
     ensure!(
-        may_target(spec, &trigger.fault, &select),
+        spec.may_target(&trigger.fault, &select),
         "its target is excluded; choose another one, or add --exclude none"
     );
     Ok(())

@@ -15,7 +15,7 @@ use tribunal_workload::definition::Workload;
 use crate::config::Check;
 use crate::config::capabilities::SystemTraits;
 use crate::config::nemesis::trigger::Trigger;
-use crate::config::spec::{RunRecord, RunSpec};
+use crate::config::spec::{RunRecord, RunSpec, TestKind};
 use crate::config::variation::SettingsVariation;
 
 impl RunSpec {
@@ -43,16 +43,17 @@ impl RunSpec {
         spec
     }
 
-    /// Returns the run with another workload, its check, and the system that runs it.
+    /// Returns the run with another workload, its check, and the system and the kind of test that run it.
     pub(crate) fn with_workload(
         mut self,
         workload: Arc<dyn Workload>,
         check: Arc<dyn Check>,
         system: SystemTraits,
+        kind: TestKind,
     ) -> Self {
         self.clients.workload = workload;
         self.checks.history = vec![check];
-        Self { system, ..self }
+        Self { kind, system, ..self }
     }
 
     /// Returns the run with its directory in `runs_dir/name`.

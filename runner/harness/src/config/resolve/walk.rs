@@ -7,8 +7,8 @@ use tribunal_nemesis::walk::{NAME, NODES_MIN};
 
 use super::RunRequest;
 use crate::config::capabilities::Capabilities;
-use crate::config::nemesis::walk::time_with_walk;
 use crate::config::search_table::ToleranceAssumption;
+use crate::config::spec::walk::time_with_walk;
 use crate::config::spec::{OptionalFeature, RunSpec};
 
 /// A store spends most of a walk on elections, so only this part of its time counts toward `--min-ok`.
@@ -51,9 +51,8 @@ fn has_default_faults(spec: &RunSpec, request: &RunRequest<'_>) -> bool {
     let config = &spec.config;
     let has_own_faults = !request.selection.faults.is_empty()
         || !spec.nemesis.triggers.is_empty()
-        || config.crash_test
         || spec.clients.workload.profile().default_faults.is_some();
-    !has_own_faults && !spec.nemesis.kinds.is_empty() && !config.is_part_of_search && !spec.system.has_virtual_time
+    spec.kind.is_live() && !has_own_faults && !spec.nemesis.kinds.is_empty() && !config.is_part_of_search
 }
 
 fn complete_default_run(spec: &mut RunSpec, capabilities: &Capabilities) {

@@ -15,7 +15,6 @@ use tribunal_world::World;
 
 use super::{CATCH_UP_TIME, ClientState, POLL_INTERVAL, PhaseRunner};
 use crate::checks::observations::{FollowerProbeResult, Observations};
-use crate::config::nemesis::trigger_set::may_target;
 use crate::support::nanos;
 
 /// Number of checks for the effect of a pause.
@@ -130,7 +129,7 @@ impl<W: World> PhaseRunner<'_, W> {
         let pause = Fault::Pause { select: Select::All };
         let may_pause = target.abilities().contains(&FaultKind::Pause)
             && nodes.iter().all(|node| target.may_hit(&pause, *node))
-            && may_target(self.spec, &pause, &Select::Leader { otherwise: NodeId(1) });
+            && self.spec.may_target(&pause, &Select::Leader { otherwise: NodeId(1) });
 
         if nodes.len() < 3 {
             Some("a failover needs three nodes")

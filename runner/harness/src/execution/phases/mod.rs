@@ -360,7 +360,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         let mut final_agreement = Agreement::default();
         let mut members = self.member_clients(self.spec.config.op_timeout());
         let comparison = members.rest(self.world.env(), bound, &mut final_agreement);
-        if self.spec.system.has_virtual_time {
+        if self.spec.kind.is_simulated() {
             comparison.await;
         } else if unless_stopped(self.stop, comparison).await.is_none() {
             return;

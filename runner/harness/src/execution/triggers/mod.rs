@@ -33,7 +33,7 @@ pub use self::search::CrashPointHistory;
 use self::stalls::{DiskStallInjector, StallConfig, TOUR_STALL_MAX};
 use crate::config::capabilities::Leadership;
 use crate::config::nemesis::trigger::{TOUR, Trigger, TriggerKind};
-use crate::config::nemesis::trigger_set::{KILL, may_target};
+use crate::config::nemesis::trigger_set::KILL;
 use crate::execution::ActiveRun;
 use crate::execution::bursts::LoadControl;
 use crate::execution::tour::{self, Tour};
@@ -80,8 +80,8 @@ impl RunningTriggers {
         };
         let leader = Select::Leader { otherwise: NodeId(1) };
         let majority = Select::Majority { first: NodeId(1) };
-        let spares_leader = |trigger: &Trigger| !may_target(spec, &trigger.fault, &leader);
-        let may_kill_all = may_target(spec, &KILL, &Select::All) && may_target(spec, &KILL, &majority);
+        let spares_leader = |trigger: &Trigger| !spec.may_target(&trigger.fault, &leader);
+        let may_kill_all = spec.may_target(&KILL, &Select::All) && spec.may_target(&KILL, &majority);
         let triggers = set.of_kind(TriggerKind::Fault);
 
         // A trigger that names its own fault, target or duration only hits the node of each point.
@@ -93,7 +93,7 @@ impl RunningTriggers {
             is_replicated: nodes.len() > 1 && searches.all(leaves_choice),
             may_kill_all,
             has_heavy_load: spec.clients.rate >= HEAVY_RATE,
-            may_hit_leader: spec.system.leadership != Leadership::Unknown && may_target(spec, &KILL, &leader),
+            may_hit_leader: spec.system.leadership != Leadership::Unknown && spec.may_target(&KILL, &leader),
         };
         let config = TriggerConfig {
             triggers: triggers.clone(),

@@ -48,7 +48,7 @@ pub(crate) fn evaluate_run(
             .get("defect")
             .or_else(|| spec.record.flags.get("lie"))
             .cloned(),
-        started: (!spec.system.has_virtual_time).then(|| spec.record.started.clone()),
+        started: (!spec.kind.is_simulated()).then(|| spec.record.started.clone()),
         duration_ns: end_ns,
         disk: Some(spec.disk_model().description().to_owned()),
     };

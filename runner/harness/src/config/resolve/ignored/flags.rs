@@ -11,10 +11,10 @@ use tribunal_world_process::DiskMode;
 use super::IgnoreRule;
 use crate::config::RunConfig;
 use crate::config::capabilities::DiskModel;
-use crate::config::spec::RunSpec;
+use crate::config::spec::{RunSpec, TestKind};
 
 /// A rule whose condition gets the run and the value of the flag.
-type FlagRule = IgnoreRule<fn(&RunSpec, &str) -> bool>;
+pub(super) type FlagRule = IgnoreRule<fn(&RunSpec, &str) -> bool>;
 
 /// Values that turn a feature off. A run that lacks the feature does what they ask for.
 const OFF: [(&str, &str); 5] = [
@@ -25,94 +25,54 @@ const OFF: [(&str, &str); 5] = [
     ("exclude", "none"),
 ];
 
-/// The first rule that matches gives the reason.
-pub(super) const RULES: &[FlagRule] = &[
-    // Crash tests
+pub(super) const CRASH_TEST_RULES: &[FlagRule] = &[
     IgnoreRule {
         settings: "rate load",
-        when: |spec, _| spec.config.crash_test,
+        when: |_, _| true,
         reason: "a crash test sets the pace of its requests",
     },
     IgnoreRule {
         settings: "op-timeout",
-        when: |spec, _| spec.config.crash_test && spec.cluster.nodes == 1,
+        when: |spec, _| spec.cluster.nodes == 1,
         reason: "a crash test waits for each response for up to --liveness-bound",
     },
     IgnoreRule {
         settings: "min-ok",
-        when: |spec, _| spec.config.crash_test,
+        when: |_, _| true,
         reason: "a crash test measures its coverage in crash points, not in operations",
     },
     IgnoreRule {
         settings: "max-outage",
-        when: |spec, _| spec.config.crash_test,
+        when: |_, _| true,
         reason: "a crash test does not check availability; --liveness-bound limits each recovery",
     },
     IgnoreRule {
         settings: "nemesis-interval fault-timing overlap upgrade-to",
-        when: |spec, _| spec.config.crash_test,
+        when: |_, _| true,
         reason: "a crash test chooses its own faults",
     },
     IgnoreRule {
         settings: "keep-data",
-        when: |spec, _| spec.config.crash_test,
+        when: |_, _| true,
         reason: "a crash test keeps only the files of the states that fail",
     },
-    // The workload
     IgnoreRule {
-        settings: "keys value-bytes read-share",
-        when: |spec, _| has_system_file_workload(spec),
-        reason: "the system file defines the operations of this workload",
+        settings: "exclude",
+        when: |spec, _| spec.cluster.nodes == 1,
+        reason: "a crash test of one node always crashes that node",
     },
-    IgnoreRule {
-        settings: "keys",
-        when: |spec, _| has_built_in_workload(spec, "lease lock set counter queue unique-ids bank listing"),
-        reason: "this workload has no number of keys to choose",
-    },
-    IgnoreRule {
-        settings: "write-once-keys",
-        when: |spec, _| !has_built_in_workload(spec, "register") || spec.system.has_virtual_time,
-        reason: "it applies only to the workload register on real processes",
-    },
-    IgnoreRule {
-        settings: "value-bytes",
-        when: |spec, _| is_workload_built_in(spec) && !uses_etcd_api(spec),
-        reason: "it applies only to etcd's API; for a client program, set `client.value_bytes` in the system file",
-    },
-    IgnoreRule {
-        settings: "value-bytes",
-        when: |spec, _| is_workload_built_in(spec) && !has_built_in_workload(spec, "register"),
-        reason: "only the workload register pads its values",
-    },
-    IgnoreRule {
-        settings: "read-share",
-        when: |spec, _| has_fixed_mix(spec),
-        reason: "this workload has a fixed mix of operations",
-    },
-    IgnoreRule {
-        settings: "lie",
-        when: |spec, _| has_nothing_to_falsify(spec),
-        reason: "this workload sends no request that this lie can falsify; try --workload register",
-    },
-    IgnoreRule {
-        settings: "consistency",
-        when: |spec, _| has_only_check_programs(spec),
-        reason: "only the system file's own checks apply to this workload",
-    },
-    // The faults
+];
+
+/// The rules for live and simulated tests, which have a schedule of faults.
+pub(super) const FAULT_RULES: &[FlagRule] = &[
     IgnoreRule {
         settings: "max-outage",
         when: |spec, _| spec.config.bandwidth.is_some(),
         reason: "with --bandwidth, the limit on outages follows from the bandwidth",
     },
     IgnoreRule {
-        settings: "exclude",
-        when: |spec, _| spec.config.crash_test && spec.cluster.nodes == 1,
-        reason: "a crash test of one node always crashes that node",
-    },
-    IgnoreRule {
         settings: "nemesis-interval fault-timing overlap exclude",
-        when: |spec, _| !(has_faults(spec) || spec.config.crash_test && spec.cluster.nodes > 1),
+        when: |spec, _| !has_faults(spec),
         reason: "the test injects no faults",
     },
     IgnoreRule {
@@ -139,6 +99,51 @@ pub(super) const RULES: &[FlagRule] = &[
         settings: "exclude",
         when: |spec, _| has_only_a_sequence(spec) && !can_exclude_from_sequence(spec),
         reason: "a sequence chooses its own targets; you can only exclude a node by its name",
+    },
+];
+
+/// The rules for every kind of test.
+pub(super) const COMMON_RULES: &[FlagRule] = &[
+    // The workload
+    IgnoreRule {
+        settings: "keys value-bytes read-share",
+        when: |spec, _| has_system_file_workload(spec),
+        reason: "the system file defines the operations of this workload",
+    },
+    IgnoreRule {
+        settings: "keys",
+        when: |spec, _| has_built_in_workload(spec, "lease lock set counter queue unique-ids bank listing"),
+        reason: "this workload has no number of keys to choose",
+    },
+    IgnoreRule {
+        settings: "write-once-keys",
+        when: |spec, _| !has_built_in_workload(spec, "register") || spec.kind.is_simulated(),
+        reason: "it applies only to the workload register on real processes",
+    },
+    IgnoreRule {
+        settings: "value-bytes",
+        when: |spec, _| is_workload_built_in(spec) && !uses_etcd_api(spec),
+        reason: "it applies only to etcd's API; for a client program, set `client.value_bytes` in the system file",
+    },
+    IgnoreRule {
+        settings: "value-bytes",
+        when: |spec, _| is_workload_built_in(spec) && !has_built_in_workload(spec, "register"),
+        reason: "only the workload register pads its values",
+    },
+    IgnoreRule {
+        settings: "read-share",
+        when: |spec, _| has_fixed_mix(spec),
+        reason: "this workload has a fixed mix of operations",
+    },
+    IgnoreRule {
+        settings: "lie",
+        when: |spec, _| has_nothing_to_falsify(spec),
+        reason: "this workload sends no request that this lie can falsify; try --workload register",
+    },
+    IgnoreRule {
+        settings: "consistency",
+        when: |spec, _| has_only_check_programs(spec),
+        reason: "only the system file's own checks apply to this workload",
     },
     // The cluster
     IgnoreRule {
@@ -174,12 +179,17 @@ pub(super) const RULES: &[FlagRule] = &[
 ];
 
 /// Returns the flags that are set, with their values.
-pub(super) fn explicit_flags(config: &RunConfig) -> BTreeMap<String, String> {
+pub(in crate::config::resolve) fn explicit_flags(config: &RunConfig) -> BTreeMap<String, String> {
     let mut flags = config.flags();
 
-    // This is the only flag with a rule that a run does not record.
-    if config.keep_data {
-        flags.insert("keep-data".to_owned(), true.to_string());
+    // A run does not record these, but a test may ignore or reject them.
+    let unrecorded = [
+        ("keep-data", config.keep_data),
+        ("fail-fast", config.fail_fast),
+        ("crash-state", config.crash_state.is_some()),
+    ];
+    for (flag, _) in unrecorded.into_iter().filter(|(_, is_set)| *is_set) {
+        flags.insert(flag.to_owned(), true.to_string());
     }
     flags
 }
@@ -194,7 +204,14 @@ pub(super) fn ignore_reason(flag: &str, value: &str, spec: &RunSpec) -> Option<&
 
 /// Returns the reason of the first rule that matches, even for a value that turns a feature off.
 pub(super) fn matching_reason(flag: &str, value: &str, spec: &RunSpec) -> Option<&'static str> {
-    let mut rules = RULES.iter().filter(|rule| rule.names().any(|name| name == flag));
+    let of_kind = match spec.kind {
+        TestKind::Crash => CRASH_TEST_RULES,
+        TestKind::Live | TestKind::Simulated(_) => FAULT_RULES,
+    };
+    let mut rules = of_kind
+        .iter()
+        .chain(COMMON_RULES)
+        .filter(|rule| rule.names().any(|name| name == flag));
     rules.find(|rule| (rule.when)(spec, value)).map(|rule| rule.reason)
 }
 
@@ -248,7 +265,7 @@ fn has_faults(spec: &RunSpec) -> bool {
 
 fn has_only_a_sequence(spec: &RunSpec) -> bool {
     // A simulation also fixes the schedule that it has drawn.
-    let is_drawn = spec.system.has_virtual_time && Script::named(&spec.record.fault_list).is_none();
+    let is_drawn = spec.kind.is_simulated() && Script::named(&spec.record.fault_list).is_none();
     spec.nemesis.fixed_schedule.is_some() && !is_drawn && spec.nemesis.triggers.is_empty()
 }
 
@@ -261,7 +278,7 @@ fn can_exclude_from_sequence(spec: &RunSpec) -> bool {
 fn has_only_timed_pauses(spec: &RunSpec) -> bool {
     let nemesis = &spec.nemesis;
     spec.clients.workload.profile().pause_longer_than.is_some()
-        && !spec.system.has_virtual_time
+        && !spec.kind.is_simulated()
         && nemesis.kinds.iter().eq([&FaultKind::Pause])
         && nemesis.custom.is_empty()
         && nemesis.overlap == 1

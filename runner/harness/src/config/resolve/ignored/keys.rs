@@ -7,13 +7,14 @@ use tribunal_world_process::SystemFile;
 use tribunal_world_process::system::file::ClientKind;
 
 use super::{IgnoreRule, IgnoredSetting, SettingUsage};
+use crate::config::spec::TestKind;
 
 /// A key whose effect is in question.
 pub(super) struct KeyContext<'a> {
     file: &'a SystemFile,
     /// The second part of the key, such as `set` in `guarantees.set`.
     name: &'a str,
-    is_crash_test: bool,
+    kind: TestKind,
 }
 
 /// A rule in whose settings `*` stands for a name that the user chooses.
@@ -77,24 +78,20 @@ pub(super) const RULES: &[KeyRule] = &[
     },
     IgnoreRule {
         settings: "logs.at_least_once assertions.require",
-        when: |key| key.is_crash_test,
+        when: |key| key.kind.is_crash(),
         reason: "a crash test checks logs and assertions only for violations",
     },
 ];
 
 /// Returns the keys of a system file that no command can use.
 pub fn ignored_keys(file: &SystemFile) -> Vec<IgnoredSetting> {
-    usage(file, false).ignored_settings()
+    usage(file, TestKind::Live).ignored_settings()
 }
 
-pub(super) fn usage(file: &SystemFile, is_crash_test: bool) -> SettingUsage {
+pub(super) fn usage(file: &SystemFile, kind: TestKind) -> SettingUsage {
     let entries = file.keys().map(|parts| {
         let name = parts.get(1).map_or("", String::as_str);
-        let key = KeyContext {
-            file,
-            name,
-            is_crash_test,
-        };
+        let key = KeyContext { file, name, kind };
         let mut rules = RULES
             .iter()
             .filter(|rule| rule.names().any(|pattern| key_matches_pattern(pattern, parts)));

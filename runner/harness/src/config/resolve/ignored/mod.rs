@@ -13,10 +13,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+pub(super) use self::flags::explicit_flags;
 pub use self::keys::ignored_keys;
 use crate::config::RunConfig;
-use crate::config::nemesis::schedule::exclusions_broken_by_sequence;
 use crate::config::spec::RunSpec;
+use crate::config::spec::schedule::exclusions_broken_by_sequence;
 
 /// The flags that a batch sets without asking whether its test can use them.
 const DRAWN_FLAGS: [&str; 7] = [
@@ -99,10 +100,8 @@ impl SettingUsage {
     /// Returns how a run uses its system file and the settings in `given`, which must have no defaults filled in.
     pub fn from_run(given: &RunConfig, spec: &RunSpec) -> Self {
         let file = spec.system.file.as_deref();
-        let mut usage = file
-            .map(|file| keys::usage(file, spec.config.crash_test))
-            .unwrap_or_default();
-        for (flag, value) in flags::explicit_flags(given) {
+        let mut usage = file.map(|file| keys::usage(file, spec.kind)).unwrap_or_default();
+        for (flag, value) in explicit_flags(given) {
             usage
                 .0
                 .insert(format!("--{flag}"), flags::ignore_reason(&flag, &value, spec));

@@ -13,6 +13,7 @@ use crate::backend::BackendDriver as _;
 use crate::config::Registry;
 use crate::config::capabilities::Capabilities;
 use crate::config::resolve::{CallerOptions, RunRequest, resolve};
+use crate::config::spec::TestKind;
 use crate::fixtures::{assert_listed, keys_in, resolved};
 
 /// The flags that every run applies or rejects.
@@ -188,6 +189,7 @@ fn resolve_file(text: &str, mut config: RunConfig) -> RunSpec {
         tribunal_world_process::System::parse(&path.to_string_lossy(), "real", &[], &config.system_files).expect(text);
     let mut registry = Registry::default();
     let request = RunRequest {
+        kind: TestKind::of_real_nodes(&config),
         extensions: system.apply_system_file(&mut config, &mut registry).expect(text),
         config,
         selection: &CallerOptions::default(),
@@ -200,6 +202,12 @@ fn resolve_file(text: &str, mut config: RunConfig) -> RunSpec {
     resolve(request, capabilities, &registry).expect(text)
 }
 
+fn flag_rules() -> impl Iterator<Item = &'static flags::FlagRule> {
+    [flags::CRASH_TEST_RULES, flags::FAULT_RULES, flags::COMMON_RULES]
+        .into_iter()
+        .flatten()
+}
+
 fn cases(table: &str) -> impl Iterator<Item = (&str, &str, &str)> {
     let lines = table.trim().lines();
     lines.map(|line| line.split('|').map(str::trim).collect_tuple().expect(line))
@@ -209,7 +217,7 @@ fn cases(table: &str) -> impl Iterator<Item = (&str, &str, &str)> {
 fn every_flag_has_ignore_rule_or_always_applies() {
     let command = RunConfig::augment_args(Command::new("run"));
     let all = command.get_arguments().filter_map(Arg::get_long).map(str::to_owned);
-    let with_rules = flags::RULES.iter().flat_map(IgnoreRule::names);
+    let with_rules = flag_rules().flat_map(IgnoreRule::names);
     assert_listed(&all.collect(), &[("", ALWAYS_APPLIED_FLAGS)], with_rules);
 }
 
@@ -238,7 +246,7 @@ fn each_rule_warns_only_where_the_flag_is_ignored() {
         seen += &warning;
     }
 
-    for rule in flags::RULES {
+    for rule in flag_rules() {
         assert!(seen.contains(rule.reason), "add a case for: {}", rule.reason);
     }
 }
@@ -267,17 +275,34 @@ fn each_rule_warns_only_where_the_key_is_ignored() {
 #[test]
 fn record_has_only_settings_that_apply() {
     let checked = ["election-timeout", "heartbeat-interval", "keys", "value-bytes"];
-    let recorded = |spec: RunSpec| checked.iter().filter(|flag| spec.record.flags.contains_key(**flag)).join(" ");
-    assert_eq!(recorded(resolved(&[], |_| {}).expect("the defaults")), checked.join(" "));
+    let recorded = |spec: RunSpec| {
+        checked
+            .iter()
+            .filter(|flag| spec.record.flags.contains_key(**flag))
+            .join(" ")
+    };
+    assert_eq!(
+        recorded(resolved(&[], |_| {}).expect("the defaults")),
+        checked.join(" ")
+    );
 
     for (flags, expected) in [
         ("--nemesis=kill", "keys"),
         ("--workload=own --keys=3", ""),
-        ("--heartbeat-interval=10ms --election-timeout=60ms", "election-timeout keys"),
+        (
+            "--heartbeat-interval=10ms --election-timeout=60ms",
+            "election-timeout keys",
+        ),
     ] {
-        let spec = resolve_file(&system_file("local"), RunConfig::from_words(&Vec::from_iter(flags.split(' '))));
+        let spec = resolve_file(
+            &system_file("local"),
+            RunConfig::from_words(&Vec::from_iter(flags.split(' '))),
+        );
         let again = RunConfig::from_flags(&spec.record.flags).expect("its own record");
-        assert_eq!(resolve_file(&system_file("local"), RunConfig { system: None, ..again }).schedule(), spec.schedule());
+        assert_eq!(
+            resolve_file(&system_file("local"), RunConfig { system: None, ..again }).schedule(),
+            spec.schedule()
+        );
         assert_eq!(recorded(spec), expected, "{flags}");
     }
 }
@@ -293,13 +318,8 @@ fn shipped_systems_have_no_ignored_keys() {
     for shipped in tribunal_world_process::system::Shipped::ALL {
         let path = std::path::Path::new("/x/store.toml");
         let file = SystemFile::parse(path, path, &shipped.text()).expect(shipped.name);
-        for is_crash_test in [false, true] {
-            assert_eq!(
-                keys::usage(&file, is_crash_test).ignored_settings(),
-                [],
-                "{}",
-                shipped.name
-            );
+        for kind in [TestKind::Live, TestKind::Crash] {
+            assert_eq!(keys::usage(&file, kind).ignored_settings(), [], "{}", shipped.name);
         }
     }
 }

@@ -360,7 +360,7 @@ impl<W: World> WalkClients<'_, W> {
 
         // A simulation draws its own mix, and the checks of weaker models need keys that are written once.
         let spec = self.run.spec;
-        let may_change = !spec.system.has_virtual_time && !spec.checks.allows_stale_reads();
+        let may_change = !spec.kind.is_simulated() && !spec.checks.allows_stale_reads();
         let changes = may_change && self.rng.random_bool(CHANGE_SHARE);
         match changes.then(|| self.keys.next_change(&mut self.rng)).flatten() {
             Some((key, change)) => {

@@ -12,7 +12,7 @@ use tribunal_workload::{Client as _, Counts, Generator, Op, Recorder as _, Setti
 use tribunal_world::{TaskLost, World};
 
 use super::keys::Key;
-use crate::config::nemesis::walk::OpenRequestLimits;
+use crate::config::spec::walk::OpenRequestLimits;
 use crate::execution::phases::{ClientState, PhaseRunner};
 
 /// The idle connections that declared clients keep to each node.

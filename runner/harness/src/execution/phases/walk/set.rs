@@ -14,7 +14,7 @@ use super::keys::Key;
 use super::pool::{ClientPool, PooledClient, Request, RequestKind};
 use crate::checks::observations::Observations;
 use crate::checks::retries;
-use crate::config::nemesis::walk::OpenRequestLimits;
+use crate::config::spec::walk::OpenRequestLimits;
 use crate::execution::phases::{PhaseRunner, join_tasks};
 use crate::execution::recorder::Recorder;
 

@@ -7,25 +7,7 @@ use tribunal_history::{FaultKind, Schedule};
 use tribunal_nemesis::walk::{self, is_walk};
 use tribunal_workload::definition::Protocol;
 
-use crate::config::Fault;
-use crate::config::fault::Injection;
-use crate::config::spec::RunSpec;
-
-/// The walk's entry in the registry, which makes its name known to flags and sequences.
-pub(crate) struct MajorityWalk;
-
-impl Fault for MajorityWalk {
-    fn name(&self) -> &str {
-        walk::NAME
-    }
-
-    fn about(&self) -> &str {
-        "connects one bare majority after another, and often restarts the node that they share"
-    }
-
-    /// The nemesis performs the walk itself.
-    fn inject(&self, _: &mut Injection<'_>) {}
-}
+use super::RunSpec;
 
 /// The largest numbers of requests that a walk has open at one node. Each needs a client.
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,8 +58,7 @@ impl RunSpec {
     /// All limits are zero if the run has no walk, or only its ordinary clients.
     pub(crate) fn walk_request_limits(&self) -> OpenRequestLimits {
         // The record of a simulation has no flags, and must give the same clients.
-        let takes_clients =
-            self.system.has_virtual_time || self.takes_extra_clients() && !self.clients.limits.binds_keys;
+        let takes_clients = self.kind.is_simulated() || self.takes_extra_clients() && !self.clients.limits.binds_keys;
         let (reads, writes, burst) = match self.has_cheap_clients() {
             _ if !takes_clients || !self.clients.workload.profile().supports_pile_ups || !self.has_walk() => (0, 0, 0),
             true => (12, 24, 64),
@@ -109,9 +90,8 @@ impl RunSpec {
     /// A simulation has its own schedules of member changes. Stores promise neither a bound on their outage, nor that they
     /// work between two versions.
     pub fn may_operate(&self) -> bool {
-        let system = &self.system;
-        !system.has_virtual_time
-            && !system.may_hold_old_data
+        !self.kind.is_simulated()
+            && !self.system.may_hold_old_data
             && self.config.max_outage.is_none()
             && self.cluster.upgrade_to.is_none()
     }

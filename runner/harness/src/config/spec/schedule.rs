@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use tribunal_history::{FaultKind, Schedule};
 use tribunal_nemesis::{Exclusion, Plan, Retarget, cover_any_node, cover_leader, make_room_for_pauses, together};
 
+use super::{RunSpec, pauses};
 use crate::config::capabilities::Leadership;
-use crate::config::nemesis::pauses;
-use crate::config::spec::RunSpec;
 
 /// Number of members that a cluster grows to: two of five may fail.
 const GROWN_TO: u16 = 5;
@@ -16,7 +15,7 @@ const GROWN_TO: u16 = 5;
 const SPARES_MIN: u16 = 2;
 
 /// Returns the number of nodes that membership changes can add.
-pub(crate) fn spare_node_count(spec: &RunSpec) -> u16 {
+pub(super) fn spare_node_count(spec: &RunSpec) -> u16 {
     match GROWN_TO.saturating_sub(spec.cluster.nodes) {
         // A walk only needs one, to let a member join before another leaves.
         _ if !spec.nemesis.kinds.contains(&FaultKind::MemberGrow) => {
@@ -43,7 +42,7 @@ pub fn nemesis_plan(spec: &RunSpec) -> Plan {
 }
 
 /// Draws one fault at a time, then adds the overlapping ones, and moves all of them away from excluded targets.
-pub(crate) fn draw(spec: &RunSpec) -> Schedule {
+pub(super) fn draw(spec: &RunSpec) -> Schedule {
     let mut plan = nemesis_plan(spec);
     let overlap = spec.nemesis.overlap;
     if overlap > 1 {

@@ -1,19 +1,26 @@
 //! The complete description of a run. [`resolve`](crate::config::resolve) creates it, and everything after that reads it.
 
+mod kind;
+mod pauses;
+pub mod schedule;
+pub mod walk;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tribunal_checker::{Consistency, Options, convergence};
-use tribunal_history::{CheckSettings, FaultKind, Schedule};
+use tribunal_history::{CheckSettings, FaultKind, Schedule, Select};
 use tribunal_nemesis::Exclusion;
 use tribunal_nemesis::sequence::DrawnSequence;
 use tribunal_workload::definition::{GeneratorContext, Protocol, Workload};
 use tribunal_workload::{ClientIndex, FunctionRoles, Generator, Mix, RegisterSettings};
 use tribunal_world_process::{NetworkMode, System};
 
+pub use self::kind::{SeededChoices, TestKind};
 use crate::config::capabilities::{DiskModel, SystemTraits};
+use crate::config::client::ClientChoice;
 use crate::config::extensions::Extensions;
 use crate::config::nemesis::trigger_set::{KILL, TriggerSet};
 use crate::config::{Check, ClientFactory, Entries, Fault, RunConfig};
@@ -24,6 +31,7 @@ use tribunal_nemesis::walk::plan::Move;
 pub struct RunSpec {
     /// The request. Read only those settings from it that have no field of their own here.
     pub config: RunConfig,
+    pub kind: TestKind,
     pub system: SystemTraits,
     pub seed: u64,
     /// Length of the phase under faults.
@@ -233,7 +241,8 @@ impl RunSpec {
         match &self.nemesis.fixed_schedule {
             Some(fixed) => fixed.clone(),
             None if self.has_walk() => self.draw_schedule_with_walk(),
-            None => (self.system.draw_schedule)(self),
+            None if let TestKind::Simulated(seeded) = self.kind => (seeded.schedule)(self),
+            None => schedule::draw(self),
         }
     }
 
@@ -244,7 +253,10 @@ impl RunSpec {
 
     /// Returns the number of nodes that can become members in addition to the first ones.
     pub fn spare_node_count(&self) -> u16 {
-        (self.system.spares)(self)
+        match self.kind {
+            TestKind::Simulated(seeded) => (seeded.spares)(self.seed, self.cluster.nodes),
+            TestKind::Live | TestKind::Crash => schedule::spare_node_count(self),
+        }
     }
 
     /// Returns the smallest number of members at a time. Removals leave three.
@@ -276,18 +288,38 @@ impl RunSpec {
 
     /// Returns true if both the system and the user allow more clients than those of `--concurrency`.
     pub(crate) fn takes_extra_clients(&self) -> bool {
-        self.system.takes_extra_clients && !self.config.no_pile_ups && !self.config.crash_test && self.clients.count > 1
+        self.system.takes_extra_clients && !self.config.no_pile_ups && self.kind.is_live() && self.clients.count > 1
     }
 
     /// Returns true if Tribunal passes the heartbeat interval and the election timeout to the nodes.
     pub(crate) fn sets_timers(&self) -> bool {
-        self.system.takes_etcd_flags() || self.system.has_virtual_time
+        self.system.takes_etcd_flags() || self.kind.is_simulated()
     }
 
     /// Returns true if the system promises to survive a kill of all its nodes.
     pub fn may_kill_all(&self) -> bool {
         let mut exclusions = self.nemesis.exclusions.iter();
         !exclusions.any(|exclusion| exclusion.applies_to(&KILL))
+    }
+
+    /// Returns true unless the exclusions forbid this target for this fault.
+    pub fn may_target(&self, fault: &tribunal_history::Fault, select: &Select) -> bool {
+        let exclusions = self.nemesis.exclusions.iter();
+        exclusions
+            .filter(|exclusion| exclusion.applies_to(fault))
+            .all(|exclusion| exclusion.instead_of(select, self.cluster.nodes).as_ref() == Some(select))
+    }
+
+    /// Returns the built-in client of the system, with the settings of this run.
+    pub fn built_in_client(&self) -> Option<ClientChoice> {
+        let ClientChoice { api, options } = self.system.built_in_client.clone()?;
+        let options = tribunal_clients::Options {
+            seed: self.seed,
+            workload: self.clients.workload.name().to_owned(),
+            isolation: self.config.isolation_level().or(options.isolation),
+            ..options
+        };
+        Some(ClientChoice { api, options })
     }
 
     /// Returns the time within which the followers must take over from a paused leader.
@@ -310,7 +342,7 @@ impl RunSpec {
     /// Returns true if errors are added to a valid history to measure how many the checks find. That measurement has a
     /// time limit, and the report of a simulation must depend on nothing but its seed.
     pub(crate) fn measures_sensitivity(&self) -> bool {
-        !self.config.no_sensitivity && !self.system.has_virtual_time
+        !self.config.no_sensitivity && !self.kind.is_simulated()
     }
 
     /// Returns the generator of a client's operations.
@@ -322,9 +354,9 @@ impl RunSpec {
         context.has_key_limit = self.clients.limits.binds_keys;
         context.roles = self.clients.roles.clone();
         context.read_share = self.read_share();
-        context.is_simulated = self.system.has_virtual_time;
+        context.is_simulated = self.kind.is_simulated();
         context.allows_stale_reads =
-            self.checks.allows_stale_reads() || self.config.write_once_keys && !self.system.has_virtual_time;
+            self.checks.allows_stale_reads() || self.config.write_once_keys && !self.kind.is_simulated();
         if self.system.may_hold_old_data {
             context.key_prefix = format!("{}-{}/", self.record.started, self.seed);
         }
@@ -346,7 +378,10 @@ impl RunSpec {
 
     /// Returns the weights of the register operations of client `number`.
     pub fn operation_mix(&self, number: u32) -> Mix {
-        let usual = (self.system.client_mix)(self.seed, number);
+        let usual = match self.kind {
+            TestKind::Simulated(seeded) => (seeded.client_mix)(self.seed, number),
+            TestKind::Live | TestKind::Crash => Mix::default(),
+        };
         if self.read_share().is_none() && self.config.delete_share.is_none() {
             return usual;
         }

@@ -26,7 +26,7 @@ const OF_LEADER: f64 = 0.9;
 const STREAM: u64 = 2 << 32;
 
 /// Draws the pauses for a whole run with this number of nodes.
-pub(crate) fn draw_pause_schedule(seed: u64, nodes: u16, time_limit: Duration, lease: Duration) -> Schedule {
+pub(super) fn draw_pause_schedule(seed: u64, nodes: u16, time_limit: Duration, lease: Duration) -> Schedule {
     let stream = Stream {
         purpose: Purpose::Nemesis,
         a: 0,
