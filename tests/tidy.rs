@@ -529,6 +529,54 @@ fn layers_use_only_lower_ones() {
     assert!(!breaks("use crate::system::System;"));
 }
 
+/// The modules of the harness's `config/`, from the bottom up. Each is followed by the items that `config` re-exports from it.
+const CONFIG_MODULES: &str = "check Check CheckResult History, model ExternalModel ModelCheck ModelResult, \
+    client BoxClient ClientContext ClientFactory Node, fault Fault FaultTarget Injection, registry Entries Registry, quorum, \
+    planted, settings RunConfig, accepted, search_table, nemesis, extensions, capabilities, spec, variation, resolve, schema";
+
+/// Returns the position of the highest module of `config/` that a line names.
+fn highest_config_module(line: &str) -> Option<usize> {
+    let paths = line
+        .split("crate::config::")
+        .skip(1)
+        .flat_map(|rest| match rest.strip_prefix('{') {
+            Some(group) => group.split(", ").collect(),
+            None => vec![rest],
+        });
+    paths.filter_map(config_module).max()
+}
+
+/// Returns the position of the module with which a path starts.
+fn config_module(path: &str) -> Option<usize> {
+    let first = path.split(|c: char| !c.is_alphanumeric() && c != '_').next()?;
+    CONFIG_MODULES
+        .split(", ")
+        .position(|names| names.split(' ').any(|name| name == first))
+}
+
+#[test]
+fn config_modules_use_only_lower_ones() {
+    let directory = "runner/harness/src/config/";
+    for (path, lines) in product_code(&[directory]) {
+        let inside = path.strip_prefix(directory).expect("a file of the directory");
+        if inside == "mod.rs" {
+            continue;
+        }
+        let own = config_module(inside).unwrap_or_else(|| panic!("add {path} to CONFIG_MODULES"));
+
+        // In a module's first file, `super` is `config`.
+        let is_first_file = inside.trim_end_matches("/mod.rs").split('/').count() == 1;
+        let parent = if is_first_file { "super::" } else { "super::super::" };
+        let mut product = lines.iter().take_while(|line| !line.ends_with("mod tests {"));
+        let upward = product.find(|line| highest_config_module(&line.replace(parent, "crate::config::")) > Some(own));
+        assert_eq!(upward, None, "{path}");
+    }
+    assert_eq!(
+        highest_config_module("use crate::config::{Check, RunConfig};"),
+        config_module("settings/mod.rs")
+    );
+}
+
 /// Returns true if a line creates a pass, and does not just compare something with one.
 fn creates_a_pass(line: &str) -> bool {
     let builds_a_row = [
