@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use rand_chacha::ChaCha8Rng;
 use tokio::time::sleep;
-use tribunal_history::{NodeId, ProcessId, Value};
-use tribunal_workload::drive::perform_once;
+use tribunal_history::{NodeId, ProcessId, Seq, Value};
 use tribunal_workload::{
     Client as _, ClientIndex, Completion, FunctionRoles, Generator, NodeProgress, Op, RegisterSettings, Worker,
 };
@@ -29,11 +28,11 @@ pub(super) fn generator_count(spec: &RunSpec) -> u32 {
     spec.clients.count + (DEPTH_MAX - 1) * u32::from(spec.cluster.nodes)
 }
 
+type CrashWorker = Worker<ToolEnv, BoxClient, StepRecorder>;
+
 pub(super) struct CrashClient<'a> {
     session: &'a ClusterSession<'a>,
-    recorder: StepRecorder,
-    pub connection: BoxClient,
-    pub generator: Box<dyn Generator>,
+    pub worker: CrashWorker,
 }
 
 impl<'a> CrashClient<'a> {
@@ -62,26 +61,28 @@ impl<'a> CrashClient<'a> {
             ..RegisterSettings::default()
         };
         let count = generator_count(spec);
-        Self {
-            session,
-            recorder: StepRecorder {
-                steps: Arc::clone(&session.steps),
-                client: number,
-                roles: spec.clients.roles.clone(),
-            },
-            connection: executor
-                .kept_client
-                .take()
-                .unwrap_or_else(|| executor.connect(number, node)),
-            generator: spec.generator(settings, ClientIndex { index, count }),
-        }
+        let generator = spec.generator(settings, ClientIndex { index, count });
+        let recorder = StepRecorder {
+            steps: Arc::clone(&session.steps),
+            client: number,
+            roles: spec.clients.roles.clone(),
+        };
+        let connection = executor
+            .kept_client
+            .take()
+            .unwrap_or_else(|| executor.connect(number, node));
+        let worker = Worker {
+            stop: Arc::clone(&executor.shared.stop),
+            ..Worker::new(executor.env.clone(), connection, generator, recorder)
+        };
+        Self { session, worker }
     }
 
     /// Draws the workload's next operation, and notes its keys for the recoveries to read.
     pub(crate) fn next_operation(&mut self, rng: &mut ChaCha8Rng) -> Op {
-        let op = self.generator.next(rng);
+        let op = self.worker.generator.next(rng);
         let keys = &mut self.session.execution.borrow_mut().keys;
-        keys.extend(self.generator.touched(&op));
+        keys.extend(self.worker.generator.touched(&op));
         op
     }
 
@@ -93,10 +94,12 @@ impl<'a> CrashClient<'a> {
     /// Like [`CrashClient::write`], but an indeterminate attempt does not retire the client's own process. Its reads before
     /// and after the write then count as those of one reader.
     pub(crate) async fn write_as_other_process(&mut self, key: &str) -> Result<(), Symptom> {
-        let own = self.recorder.client;
-        self.recorder.client += generator_count(&self.session.executor.spec);
+        let own = self.worker.recorder.client;
+        let process = self.worker.process.take();
+        self.worker.recorder.client += generator_count(&self.session.executor.spec);
         let written = self.write(key).await;
-        self.recorder.client = own;
+        self.worker.recorder.client = own;
+        self.worker.process = process;
         written
     }
 
@@ -109,14 +112,14 @@ impl<'a> CrashClient<'a> {
         let patience = self.session.patience;
         let began = Instant::now();
         loop {
-            let op = next(&mut *self.generator);
+            let op = next(&mut *self.worker.generator);
             match self.perform_within(&op, self.timeout().max(began.elapsed())).await {
                 Ok(()) => return Ok(()),
                 Err(error) if began.elapsed() >= patience => {
                     let error = self
                         .session
                         .nodes
-                        .prefix_with_node_name(self.connection.node(), &error.to_string());
+                        .prefix_with_node_name(self.worker.client.node(), &error.to_string());
                     return Err(Symptom::timeout(kind, patience, &error));
                 }
                 Err(_) => sleep(began.elapsed() / 4).await,
@@ -143,10 +146,9 @@ impl<'a> CrashClient<'a> {
         let bound = self.session.patience;
 
         // The start of a client process must not count against the node. The check itself retries after a failure.
-        let _ = self.connection.connect(bound).await;
+        let _ = self.worker.client.connect(bound).await;
 
-        let (worker, generator) = self.patient_worker();
-        tribunal_workload::liveness(worker, generator, bound).await
+        tribunal_workload::liveness(self.patient_worker(), bound).await
     }
 
     /// Performs the final reads of a run through the client's node.
@@ -156,11 +158,10 @@ impl<'a> CrashClient<'a> {
 
         // Most nodes recover within milliseconds, and the final reads wait much longer between two attempts.
         self.retry(READS_FAIL, |generator| generator.read(&first)).await?;
-        keys.extend((!self.generator.is_read_out(&first)).then_some(first));
+        keys.extend((!self.worker.generator.is_read_out(&first)).then_some(first));
 
         let session = self.session;
-        let (worker, generator) = self.patient_worker();
-        let reads = tribunal_workload::final_reads(worker, generator, &keys, session.patience).await;
+        let reads = tribunal_workload::final_reads(self.patient_worker(), &keys, session.patience).await;
         if reads.unread.is_empty() {
             return Ok(());
         }
@@ -178,38 +179,19 @@ impl<'a> CrashClient<'a> {
 
     /// Returns the worker for requests that are repeated until they succeed. Recording disks are slow, so one of them may take a
     /// good part of the time.
-    pub(crate) fn patient_worker(&mut self) -> (Worker<'_, ToolEnv, BoxClient, StepRecorder>, &mut dyn Generator) {
-        self.worker_and_generator(self.timeout().max(self.session.patience / 4))
+    pub(crate) fn patient_worker(&mut self) -> &mut CrashWorker {
+        self.worker_with_timeout(self.timeout().max(self.session.patience / 4))
     }
 
-    fn worker_and_generator(
-        &mut self,
-        timeout: Duration,
-    ) -> (Worker<'_, ToolEnv, BoxClient, StepRecorder>, &mut dyn Generator) {
-        let session = self.session;
-        let worker = Worker {
-            env: &session.executor.env,
-            client: &mut self.connection,
-            recorder: &self.recorder,
-            process: ProcessId(self.recorder.client),
-            lane: ClientIndex { index: 0, count: 1 },
-            settings: tribunal_workload::Settings {
-                gap_mean: Duration::ZERO,
-                operation_timeout: timeout,
-                connect_timeout: timeout,
-            },
-            stop: &session.executor.shared.stop,
-            kept: None,
-        };
-        (worker, &mut *self.generator)
+    fn worker_with_timeout(&mut self, timeout: Duration) -> &mut CrashWorker {
+        self.worker.settings.operation_timeout = timeout;
+        self.worker.settings.connect_timeout = timeout;
+        &mut self.worker
     }
 
     async fn perform_within(&mut self, op: &Op, timeout: Duration) -> Result<(), OperationError> {
-        let connected = self.connection.connect(timeout).await;
-        connected.map_err(OperationError::Connect)?;
-
-        let (worker, generator) = self.worker_and_generator(timeout);
-        perform_once(worker, generator, op).await;
+        let performed = self.worker_with_timeout(timeout).connect_and_perform(op).await;
+        performed.map_err(OperationError::Connect)?;
         self.last_error()
             .map_or(Ok(()), |error| Err(OperationError::Unsuccessful(error)))
     }
@@ -217,7 +199,7 @@ impl<'a> CrashClient<'a> {
     /// Returns the reason if the client's last operation did not succeed.
     fn last_error(&self) -> Option<String> {
         let steps = lock(&self.session.steps);
-        let last = steps.iter().rfind(|step| step.client == self.recorder.client)?;
+        let last = steps.iter().rfind(|step| step.client == self.worker.recorder.client)?;
         last.error().map(str::to_owned)
     }
 }
@@ -241,9 +223,10 @@ pub(super) struct StepRecorder {
 }
 
 impl tribunal_workload::Recorder for StepRecorder {
-    fn invoked(&self, client: ProcessId, node: NodeId, function: &str, input: &Value) {
+    fn invoked(&self, client: ProcessId, node: NodeId, function: &str, input: &Value) -> Seq {
         let now_ns = monotonic_ns();
-        lock(&self.steps).push(ClientOperation {
+        let mut steps = lock(&self.steps);
+        steps.push(ClientOperation {
             client: client.0,
             node,
             function: function.to_owned(),
@@ -256,6 +239,7 @@ impl tribunal_workload::Recorder for StepRecorder {
             is_read_back: false,
             is_provisional: false,
         });
+        Seq(steps.len() as u64 - 1)
     }
 
     fn completed(&self, client: ProcessId, completion: &Completion) {

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use tokio::time::sleep;
 use tribunal_clients::BuiltInClient;
-use tribunal_history::{Fault, NodeId};
-use tribunal_nemesis::Target as _;
+use tribunal_history::NodeId;
+use tribunal_nemesis::{Nemesis, Target as _};
 use tribunal_workload::NodeProgress;
 use tribunal_world_process::cluster::RecordedCluster;
 use tribunal_world_process::disk::{RecordingSettings, monotonic_ns};
-use tribunal_world_process::{ProcessWorld, ToolEnv, log_tail};
+use tribunal_world_process::{ClusterTarget, ProcessWorld, ToolEnv, log_tail};
 
 use super::SharedSearchState;
 use super::history::ClientOperation;
@@ -108,8 +108,8 @@ pub(super) struct ClusterSession<'a> {
     pub patience: Duration,
     /// The operations of all clients, in the order of their invocations.
     pub steps: Arc<Mutex<Vec<ClientOperation>>>,
-    /// The faults of the tour that have not been undone.
-    pub faults: RefCell<Vec<(Fault, Vec<NodeId>)>>,
+    /// The faults of the tour, apart from its kills, which must also collect the recordings.
+    pub nemesis: tokio::sync::Mutex<Nemesis<ToolEnv, ClusterTarget>>,
     pub execution: RefCell<ExecutionRecord>,
 }
 
@@ -190,7 +190,7 @@ impl<'a> ClusterExecutor<'a> {
             nodes: Nodes::new(&self.cluster, files, settings),
             patience,
             steps: Arc::default(),
-            faults: RefCell::default(),
+            nemesis: Nemesis::new(self.env.clone(), self.cluster.cluster().target(), ()).into(),
             execution: RefCell::default(),
         };
         let nodes = &session.nodes;
@@ -203,9 +203,7 @@ impl<'a> ClusterExecutor<'a> {
         };
         let mut execution = session.execution.take();
         execution.end_ns = monotonic_ns();
-        for (fault, targets) in session.faults.take() {
-            self.cluster.cluster().target().stop(&fault, &targets).await?;
-        }
+        session.nemesis.lock().await.undo_all().await?;
 
         let symptom = match ended {
             Ok(()) => None,

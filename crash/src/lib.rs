@@ -90,7 +90,7 @@ struct SharedSearchState {
     /// The end of the search. It is set once the system is built.
     deadline: OnceLock<Instant>,
     /// Ends all work at once when set.
-    stop: AtomicBool,
+    stop: Arc<AtomicBool>,
     /// True once the first requests of a recording have succeeded.
     has_client_worked: AtomicBool,
     /// The reason why they take long.
@@ -218,7 +218,7 @@ async fn run_and_report(
         dir: dir.path().to_owned(),
         began: Instant::now(),
         deadline: OnceLock::new(),
-        stop: AtomicBool::new(obstacle.is_some()),
+        stop: Arc::new(AtomicBool::new(obstacle.is_some())),
         has_client_worked: AtomicBool::new(false),
         start_notice: OnceLock::new(),
         harness: Harness::default(),

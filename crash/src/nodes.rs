@@ -2,11 +2,12 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context as _;
-use tokio::time::sleep;
+use tribunal_harness::support::waiting::watch;
 use tribunal_history::NodeId;
+use tribunal_nemesis::Waited;
 use tribunal_world_process::cluster::RecordedCluster;
 use tribunal_world_process::disk::model::{DiskModel, FileTree, Loss};
 use tribunal_world_process::disk::{FileOperation, RecordingSettings, monotonic_ns};
@@ -139,21 +140,23 @@ impl<'a> Nodes<'a> {
         Ok(())
     }
 
-    pub(crate) async fn wait_until_ready(&self, nodes: &[NodeId], patience: Duration) -> Result<(), Symptom> {
-        let began = Instant::now();
-        for &node in nodes {
-            while let Some(reason) = self.cluster.unready(node).await {
-                if began.elapsed() > patience {
-                    return Err(Symptom::timeout(
-                        DOES_NOT_START,
-                        patience,
-                        &self.prefix_with_node_name(node, &reason),
-                    ));
+    pub(crate) async fn wait_until_ready(&self, mut unready: &[NodeId], patience: Duration) -> Result<(), Symptom> {
+        let all_are_ready = async || {
+            while let Some(&node) = unready.first() {
+                if let Some(reason) = self.cluster.unready(node).await {
+                    return Err(self.prefix_with_node_name(node, &reason));
                 }
-                sleep((began.elapsed() / 10).max(Duration::from_millis(3))).await;
+                unready = &unready[1..];
             }
+            Ok(())
+        };
+
+        // The script of a run is dropped when the test is stopped.
+        let watch = watch(Duration::from_millis(3), || false).slowing_to(Duration::MAX);
+        match watch.retry(patience, all_are_ready).await {
+            Waited::Met(()) | Waited::Blind => Ok(()),
+            Waited::Missed(reason) => Err(Symptom::timeout(DOES_NOT_START, patience, &reason)),
         }
-        Ok(())
     }
 
     /// Creates an instant at which the recording has all that a plain kill would leave.
@@ -171,15 +174,10 @@ impl<'a> Nodes<'a> {
     pub(crate) async fn flush_mappings(&self, node: NodeId) -> anyhow::Result<bool> {
         let control = self.cluster.control(node);
         let before = control.recorded_bytes();
-        let began = Instant::now();
         control.request_writeback()?;
-        while control.is_writeback_pending() {
-            anyhow::ensure!(
-                began.elapsed() < WRITEBACK_TIMEOUT,
-                "the disk of {node} does not respond"
-            );
-            sleep(Duration::from_millis(1)).await;
-        }
+        let watch = watch(Duration::from_millis(1), || false);
+        let written = watch.until(WRITEBACK_TIMEOUT, || !control.is_writeback_pending()).await;
+        anyhow::ensure!(written.is_met(), "the disk of {node} does not respond");
         Ok(control.recorded_bytes() > before)
     }
 

@@ -152,7 +152,13 @@ async fn run_recovery(session: &ClusterSession<'_>, recovery: &RecoveryInput) ->
         .collect_vec();
 
     let mut keys = recovery.keys.clone();
-    let written_key = clients[0].generator.keys().into_iter().next().unwrap_or_default();
+    let written_key = clients[0]
+        .worker
+        .generator
+        .keys()
+        .into_iter()
+        .next()
+        .unwrap_or_default();
     keys.insert(written_key.clone());
     session.execution.borrow_mut().keys.clone_from(&keys);
 
@@ -193,7 +199,7 @@ async fn run_recovery(session: &ClusterSession<'_>, recovery: &RecoveryInput) ->
         session
             .executor
             .kept_client
-            .replace(clients.pop().map(|client| client.connection));
+            .replace(clients.pop().map(|client| client.worker.client));
     }
     Ok(())
 }
@@ -234,7 +240,7 @@ async fn send_and_poll(session: &ClusterSession<'_>, client: &mut CrashClient<'_
     let began = Instant::now();
     loop {
         client.retry(READS_FAIL, |generator| generator.read(key)).await?;
-        if !client.generator.is_read_out(key) || began.elapsed() > session.executor.spec.checks.liveness_bound {
+        if !client.worker.generator.is_read_out(key) || began.elapsed() > session.executor.spec.checks.liveness_bound {
             return client.read_all(&[key.to_owned()].into()).await;
         }
         sleep((began.elapsed() / 4).max(WATCH_INTERVAL)).await;

@@ -84,7 +84,7 @@ async fn run_workload_script(session: &ClusterSession<'_>, script: &WorkloadScri
         session.execution.borrow_mut().setup_error = Some(error);
         return Ok(());
     }
-    for op in client.generator.setup() {
+    for op in client.worker.generator.setup() {
         client.retry(SETUP_FAILS, |_| op.clone()).await?;
         session.execution.borrow_mut().setup_end_ns = monotonic_ns();
     }
@@ -192,7 +192,11 @@ async fn run_sequence(
         |number| script.failing_sync.is_none() && number < EXTENDED_OPERATIONS_MAX && lacks_witness(session);
     for number in (0..).take_while(|number| *number < operations || is_extended(*number)) {
         let is_late = began.is_some_and(|began| began.elapsed() > script.time);
-        if client.generator.is_exhausted() || failures == FAILURES_MAX || is_late || session.nodes.is_recording_full() {
+        if client.worker.generator.is_exhausted()
+            || failures == FAILURES_MAX
+            || is_late
+            || session.nodes.is_recording_full()
+        {
             break;
         }
         let op = client.next_operation(&mut rng);

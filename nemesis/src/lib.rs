@@ -3,8 +3,9 @@
 //! Faults are chosen without side effects. [`draw`] makes a whole [`Schedule`](tribunal_history::Schedule) from a
 //! [`Plan`] before the run starts: the same plan gives the same bytes, in every world. A target that depends on the
 //! moment, such as the leader, stays a [`Select`](tribunal_history::Select) until [`resolve()`] resolves it at the
-//! start of the fault. Only [`drive()`] acts on the cluster, through a [`Target`]; it proves the effect of each fault
-//! or records that there was none, and [`Coverage`] checks afterwards whether every kind of fault took effect.
+//! start of the fault. Only a [`Nemesis`] acts on the cluster, through a [`Target`]; it proves the effect of each fault
+//! or records that there was none. [`drive()`] follows a schedule with it, and [`Coverage`] checks afterwards whether every
+//! kind of fault took effect.
 //!
 //! Shrinking a schedule to the steps that matter is not done here, but made possible: each step draws from streams of
 //! its own and resolves its own nodes, so that it can be removed without changing the others.
@@ -34,6 +35,7 @@ pub mod drive;
 mod exclude;
 mod fault_parameters;
 mod footprint;
+mod handle;
 pub mod kinds;
 pub mod links;
 mod membership_cycle;
@@ -48,6 +50,7 @@ pub mod script;
 pub mod sequence;
 pub mod target;
 pub mod triggers;
+mod wait;
 pub mod walk;
 
 pub use catalogue::{Entry, catalogue, kinds_in};
@@ -55,6 +58,7 @@ pub use coverage::{Coverage, KindCoverage, is_certain};
 pub use drive::{NemesisResult, StepEnd, StepOutcome, drive};
 pub use exclude::{Exclusion, FaultContext, exclude, is_called};
 pub use footprint::Footprint;
+pub use handle::{FaultHandle, Nemesis, Permit, PlacedFault, StartError};
 pub use kinds::parse_kinds;
 pub use overlap::{OVERLAP_MAX, fault_name, make_room_for_overlap, overlap};
 pub use plan::Plan;
@@ -63,3 +67,4 @@ pub use retarget::{cover_any_node, cover_leader, make_room_for_pauses};
 pub use schedule::{draw, together};
 pub use script::Script;
 pub use target::{Effect, FaultError, NemesisRecorder, Retarget, Target};
+pub use wait::{Waited, Watch};

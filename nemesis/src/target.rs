@@ -5,10 +5,12 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribunal_history::fault::FaultRole;
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Select, Step};
 
 use crate::exclude::Exclusion;
 use crate::footprint::Footprint;
+use crate::handle::Permit;
 use crate::triggers::Triggers;
 
 /// A cluster to which faults can be applied. Every fault that was started must be undone by [`Target::stop`] or
@@ -67,7 +69,12 @@ pub trait Target: Send + 'static {
     }
 
     /// Applies `fault` to `nodes`, as far as possible at the same instant.
-    fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> impl Future<Output = Result<(), FaultError>> + Send;
+    fn start(
+        &mut self,
+        fault: &Fault,
+        nodes: &[NodeId],
+        permit: Permit,
+    ) -> impl Future<Output = Result<(), FaultError>> + Send;
 
     /// Looks for proof of the effect: a process that is gone, a stopped state, bytes that were held. Called repeatedly
     /// while the fault lasts, until there is proof.
@@ -111,13 +118,36 @@ pub enum Effect {
     NotYet(String),
 }
 
+impl Effect {
+    /// Returns the reason as an error if there is no proof.
+    ///
+    /// # Errors
+    /// Returns it for [`Effect::NotYet`].
+    pub fn into_result(self) -> Result<(), String> {
+        match self {
+            Self::Proved(_) => Ok(()),
+            Self::NotYet(reason) => Err(reason),
+        }
+    }
+}
+
 /// Error from applying or undoing a fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct FaultError(pub String);
 
 /// Records the actions of the nemesis.
-pub trait NemesisRecorder: Clone + Send + Sync + 'static {
+pub trait NemesisRecorder: 'static {
     /// Records one stage of a step.
     fn nemesis(&self, step: u32, action: NemesisAction, fault: &Fault, nodes: &[NodeId], detail: &str);
+
+    /// Returns the step for a fault that is not part of a schedule. Only a history needs a new one each time.
+    fn new_step(&self, role: FaultRole) -> u32 {
+        role.step(0)
+    }
+}
+
+/// Records nothing, for faults that belong to no history.
+impl NemesisRecorder for () {
+    fn nemesis(&self, _: u32, _: NemesisAction, _: &Fault, _: &[NodeId], _: &str) {}
 }

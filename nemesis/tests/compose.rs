@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use tribunal_history::{Direction, Fault, FaultKind, Needs, NemesisAction, NodeId, Schedule, Select, Step};
+use tribunal_history::{Direction, Fault, FaultKind, Needs, NodeId, Schedule, Select, Step};
 use tribunal_nemesis::sequence::{Parameter, Sequence, SequenceStep};
 use tribunal_nemesis::{
-    Effect, Exclusion, FaultError, Footprint, NemesisRecorder, Plan, Retarget, StepEnd, StepOutcome, Target, draw,
+    Effect, Exclusion, FaultError, Footprint, Nemesis, Permit, Plan, Retarget, StepEnd, StepOutcome, Target, draw,
     drive, exclude, kinds_in, links, overlap,
 };
 
@@ -63,7 +63,7 @@ impl Target for Model {
         }
     }
 
-    async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+    async fn start(&mut self, fault: &Fault, nodes: &[NodeId], _: Permit) -> Result<(), FaultError> {
         self.active.push((fault.clone(), nodes.to_vec()));
         self.moments.push(self.active.clone());
         Ok(())
@@ -98,7 +98,12 @@ impl Model {
 
     fn run(&mut self, schedule: &Schedule) -> Vec<StepOutcome> {
         let stop = AtomicBool::new(false);
-        support::run(async { drive(&World::new(1), self, &Nowhere, (schedule, None), None, MINUTE, &stop).await }).steps
+        support::run(async {
+            let mut nemesis = Nemesis::new(World::new(1), std::mem::take(self), ());
+            let driven = drive(&mut nemesis, (schedule, None), None, MINUTE, &stop).await;
+            *self = nemesis.target;
+            driven.steps
+        })
     }
 
     /// Returns true if two active faults ever signaled the same node or cut the same link.
@@ -115,13 +120,6 @@ impl Model {
             })
         })
     }
-}
-
-#[derive(Clone)]
-struct Nowhere;
-
-impl NemesisRecorder for Nowhere {
-    fn nemesis(&self, _: u32, _: NemesisAction, _: &Fault, _: &[NodeId], _: &str) {}
 }
 
 fn plan(seed: u64, nodes: u16, list: &str) -> Plan {

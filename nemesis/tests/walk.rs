@@ -9,7 +9,7 @@ use std::time::Duration;
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Schedule};
 use tribunal_nemesis::drive::{StoreObserver, drive};
 use tribunal_nemesis::walk::{self, WalkLink, WalkResult, WalkRules};
-use tribunal_nemesis::{Effect, Exclusion, FaultError, NemesisRecorder, Target};
+use tribunal_nemesis::{Effect, Exclusion, FaultError, Nemesis, NemesisRecorder, Permit, Target};
 
 use crate::support::{self, World};
 
@@ -115,7 +115,7 @@ impl Target for Store {
         StoreObserver::leader(self)
     }
 
-    async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+    async fn start(&mut self, fault: &Fault, nodes: &[NodeId], _: Permit) -> Result<(), FaultError> {
         let mut state = self.state();
         if let Fault::DirectedLink { .. } = fault {
             state.started.push((fault.kind(), nodes.to_vec()));
@@ -184,16 +184,8 @@ fn walk_with(change: impl FnOnce(&mut State)) -> (State, WalkResult) {
         let link = WalkLink::new(&store, rules);
 
         let stop = AtomicBool::new(false);
-        let mut target = store.clone();
-        let mut walk = std::pin::pin!(drive(
-            &world,
-            &mut target,
-            &store,
-            (&schedule, None),
-            Some(&link),
-            limit,
-            &stop
-        ));
+        let mut nemesis = Nemesis::new(world.clone(), store.clone(), store.clone());
+        let mut walk = std::pin::pin!(drive(&mut nemesis, (&schedule, None), Some(&link), limit, &stop));
         while tokio::time::timeout(Duration::from_millis(5), &mut walk).await.is_err() {
             link.complete_order();
             stop.store(world.now() >= stop_after, Ordering::Relaxed);

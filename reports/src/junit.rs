@@ -85,7 +85,8 @@ fn suite_properties(report: &Report) -> Vec<(&'static str, String)> {
 
 /// Returns the groups of faults in the run: `kill-partition`, or `none`.
 fn fault_group_names(report: &Report) -> String {
-    let mut groups: Vec<&str> = report.faults.iter().map(|fault| fault.kind.group()).collect();
+    let faults = report.faults.iter().filter(|fault| !fault.is_quorum_probe());
+    let mut groups: Vec<&str> = faults.map(|fault| fault.kind.group()).collect();
     groups.sort_unstable_by_key(|group| FaultKind::ALL.iter().position(|kind| kind.group() == *group));
     groups.dedup();
     if groups.is_empty() {

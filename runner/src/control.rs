@@ -18,8 +18,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;
 use tribunal_history::names::UnknownName;
 use tribunal_history::{Direction, Fault, FaultKind, NodeId, Select};
-use tribunal_nemesis::Target as _;
-use tribunal_world_process::ClusterTarget;
+use tribunal_nemesis::{Nemesis, PlacedFault, Target as _};
+use tribunal_world_process::{ClusterTarget, ToolEnv};
 
 use tribunal_harness::output::run_dir::LATEST;
 use tribunal_harness::support::threads::lock;
@@ -119,19 +119,15 @@ impl ControlSocket {
     ///
     /// # Errors
     /// A connection cannot be accepted.
-    pub async fn serve(
-        self,
-        mut target: ClusterTarget,
-        active: &ActiveFaults,
-        on_change: impl Fn(&str),
-    ) -> io::Result<()> {
+    pub async fn serve(self, target: ClusterTarget, active: &ActiveFaults, on_change: impl Fn(&str)) -> io::Result<()> {
+        let mut nemesis = Nemesis::new(ToolEnv::new(0), target, ());
         loop {
             let (stream, _) = self.listener.accept().await?;
             let (reader, mut writer) = stream.into_split();
             let mut request = String::new();
             let mut reader = tokio::io::BufReader::new(reader.take(LINE_BYTES_MAX));
             let response = match reader.read_line(&mut request).await {
-                Ok(_) => match execute_command(&mut target, active, &request).await {
+                Ok(_) => match execute_command(&mut nemesis, active, &request).await {
                     Ok(result) => {
                         if request.trim() != "status" {
                             on_change(&result);
@@ -152,12 +148,16 @@ impl ControlSocket {
 }
 
 /// Executes a request, and describes the result.
-async fn execute_command(target: &mut ClusterTarget, active: &ActiveFaults, request: &str) -> anyhow::Result<String> {
+async fn execute_command(
+    nemesis: &mut Nemesis<ToolEnv, ClusterTarget>,
+    active: &ActiveFaults,
+    request: &str,
+) -> anyhow::Result<String> {
     let mut words = request.split_ascii_whitespace();
     let command = words.next().unwrap_or_default();
     let mut nodes = Vec::new();
     for name in words {
-        nodes.push(resolve_node_name(target, name).await?);
+        nodes.push(resolve_node_name(&mut nemesis.target, name).await?);
     }
     nodes.sort_unstable();
     nodes.dedup();
@@ -171,16 +171,20 @@ async fn execute_command(target: &mut ClusterTarget, active: &ActiveFaults, requ
         },
         "restart" => Fault::Restart { select },
         "heal" => {
-            target.heal().await?;
+            nemesis.heal().await?;
             lock(&active.0).clear();
             return Ok("all faults are healed".to_owned());
         }
-        "status" => return Ok(status_table(target, active).await),
+        "status" => return Ok(status_table(&mut nemesis.target, active).await),
         "stop" => return Ok("stopping the cluster".to_owned()),
         other => bail!("unknown command {other:?}"),
     };
-    let started = target.start(&fault, &nodes).await;
-    started.with_context(|| format!("{fault} could not be injected"))?;
+
+    // A fault lasts until `heal`, also one that has failed: undoing a second kill would restart the node.
+    let started = nemesis.start(PlacedFault::new(fault.clone(), nodes.clone())).await;
+    started
+        .map_err(|failed| failed.error)
+        .with_context(|| format!("{fault} could not be injected"))?;
     // A restart is over when it returns.
     active.set(fault.kind(), &nodes, command != "restart");
     Ok(fault.to_string())

@@ -58,3 +58,14 @@ mod verdicts;
 mod walk_operations;
 mod witnesses;
 mod workloads;
+
+use tribunal_history::{Fault, NodeId};
+use tribunal_nemesis::{FaultError, Nemesis, PlacedFault};
+use tribunal_world_process::{ClusterTarget, ToolEnv};
+
+/// Starts a fault, for the tests of a target that look for its effect and stop it themselves.
+async fn start_fault(target: &ClusterTarget, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+    let mut nemesis = Nemesis::new(ToolEnv::new(0), target.clone(), ());
+    nemesis.start(PlacedFault::new(fault.clone(), nodes.to_vec())).await?;
+    Ok(())
+}

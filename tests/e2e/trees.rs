@@ -16,6 +16,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use crate::start_fault;
 use nix::time::ClockId;
 use tribunal_history::{ClockEffect, Fault, NodeId, Select};
 use tribunal_nemesis::{Effect, Target as _};
@@ -114,7 +115,7 @@ fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
 
 /// Starts a fault on n1, and waits for its proof.
 async fn inject(target: &mut ClusterTarget, fault: &Fault) {
-    target.start(fault, N1).await.expect("it starts");
+    start_fault(&target, fault, N1).await.expect("it starts");
     let deadline = Instant::now() + BOUND;
     while let Effect::NotYet(reason) = target.effect(fault, N1).await {
         assert!(Instant::now() < deadline, "{fault:?}: {reason}");
@@ -259,7 +260,7 @@ async fn kill_and_pause_are_unconfirmed_while_node_responds() {
         Fault::Pause { select: Select::All },
         Fault::Kill { select: Select::All },
     ] {
-        target.start(&fault, N1).await.expect("it starts");
+        start_fault(&target, &fault, N1).await.expect("it starts");
         let deadline = Instant::now() + BOUND;
         loop {
             let effect = target.effect(&fault, N1).await;
@@ -280,7 +281,7 @@ async fn custom_pause_is_unconfirmed_while_node_responds() {
     let cluster = folder.start(NetworkMode::Proxy, program().as_ref()).await;
     let mut target = cluster.target();
     let pause = Fault::Pause { select: Select::All };
-    target.start(&pause, N1).await.expect("it starts");
+    start_fault(&target, &pause, N1).await.expect("it starts");
     let deadline = Instant::now() + BOUND;
     while !matches!(target.effect(&pause, N1).await, Effect::NotYet(reason) if reason.contains("still responds")) {
         assert!(Instant::now() < deadline, "the pause counts as proved");

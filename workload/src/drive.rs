@@ -13,9 +13,9 @@ use tribunal_env::{Env, Purpose, Stream};
 use tribunal_history::{NodeId, Outcome, Property, PropertyClass};
 
 use crate::client::Client;
-use crate::generator::{Generator, Op};
-use crate::recorder::{Completion, Recorder};
-use crate::session::{Counts, Session, Worker};
+use crate::recorder::Recorder;
+use crate::session::Session;
+use crate::worker::{Counts, Worker};
 
 /// Minimum wait after an operation that did not succeed, so that a node that refuses at once does not fill the history
 /// with refusals.
@@ -48,11 +48,10 @@ pub struct ClientReport {
     pub stall: Duration,
 }
 
-/// Performs operations of `generator` for `limit`, or until told to stop, at exponentially distributed gaps. Ends at
+/// Performs operations of the worker's generator for `limit`, or until told to stop, at exponentially distributed gaps. Ends at
 /// most one operation timeout after its time is over. Starts no operation while `is_paused` returns true.
 pub async fn work<E: Env, C: Client, R: Recorder>(
-    worker: Worker<'_, E, C, R>,
-    generator: &mut dyn Generator,
+    worker: &mut Worker<E, C, R>,
     limit: Duration,
     is_paused: impl Fn() -> bool,
 ) -> ClientReport {
@@ -80,16 +79,16 @@ pub async fn work<E: Env, C: Client, R: Recorder>(
     let mut owed = Duration::ZERO;
     loop {
         session.sleep_until(next).await;
-        if session.is_over() || session.skips_rest() || generator.is_exhausted() {
+        if session.is_over() || session.skips_rest() || session.worker.generator.is_exhausted() {
             break;
         }
-        if is_paused() && !generator.is_mid_sequence() {
+        if is_paused() && !session.worker.generator.is_mid_sequence() {
             next = session.now().saturating_add(PAUSE_POLL_INTERVAL);
             continue;
         }
         if session.skips_next() {
             // Generate the skipped operation anyway, so that later operations draw the same random numbers.
-            generator.next(&mut asks);
+            session.worker.generator.next(&mut asks);
             next = session.now().saturating_add(gap());
             continue;
         }
@@ -97,11 +96,11 @@ pub async fn work<E: Env, C: Client, R: Recorder>(
             break;
         }
         let started = session.now();
-        let op = generator.next(&mut asks);
-        let ok = session.perform(generator, &op).await;
-        keys.extend(generator.touched(&op));
+        let op = session.worker.generator.next(&mut asks);
+        let ok = session.perform(&op).await;
+        keys.extend(session.worker.generator.touched(&op));
         owed = owed.saturating_add(gap());
-        if !generator.is_mid_sequence() {
+        if !session.worker.generator.is_mid_sequence() {
             next = started.saturating_add(std::mem::take(&mut owed));
         }
         if !ok {
@@ -118,53 +117,17 @@ pub async fn work<E: Env, C: Client, R: Recorder>(
     }
 }
 
-/// Performs one operation with a client that is connected, and returns whether it succeeded.
-pub async fn perform_once<E: Env, C: Client, R: Recorder>(
-    worker: Worker<'_, E, C, R>,
-    generator: &mut dyn Generator,
-    op: &Op,
-) -> bool {
-    let limit = worker.settings.operation_timeout;
-    Session::new(worker, limit).perform(generator, op).await
-}
-
-/// Performs one operation with a client that is connected. Recording it and telling the generator are up to the caller.
-#[doc(hidden)]
-pub async fn perform_unrecorded<E: Env, C: Client, R: Recorder>(
-    worker: Worker<'_, E, C, R>,
-    generator: &mut dyn Generator,
-    op: &Op,
-) -> Completion {
-    let limit = worker.settings.operation_timeout;
-    Session::new(worker, limit).send_requests(generator, op, limit).await
-}
-
-/// Tries once to connect, and then performs one operation. All counts are zero if nothing was sent.
-#[doc(hidden)]
-pub async fn connect_and_perform<E: Env, C: Client, R: Recorder>(
-    worker: Worker<'_, E, C, R>,
-    generator: &mut dyn Generator,
-    op: &Op,
-) -> Counts {
-    let mut session = Session::new(worker, Duration::ZERO);
-    if session.connect_once().await {
-        session.perform(generator, op).await;
-    }
-    session.counts
-}
-
 /// Performs the generator's setup operations in order, each until it succeeds, for at most `bound` in all.
 ///
 /// # Errors
 /// Returns the function of the operation that did not succeed.
 pub async fn set_up<E: Env, C: Client, R: Recorder>(
-    worker: Worker<'_, E, C, R>,
-    generator: &mut dyn Generator,
+    worker: &mut Worker<E, C, R>,
     bound: Duration,
 ) -> Result<(), &'static str> {
     let mut session = Session::new(worker, bound);
-    for op in generator.setup() {
-        while !(session.connect().await && session.perform(generator, &op).await) {
+    for op in session.worker.generator.setup() {
+        while !(session.connect().await && session.perform(&op).await) {
             if session.is_over() {
                 return Err(op.function);
             }
@@ -193,13 +156,9 @@ pub struct NodeProgress {
 
 /// Writes and reads through the client's node until one of each has succeeded, for at most `bound`. Each attempt is an
 /// operation of its own.
-pub async fn liveness<E: Env, C: Client, R: Recorder>(
-    worker: Worker<'_, E, C, R>,
-    generator: &mut dyn Generator,
-    bound: Duration,
-) -> NodeProgress {
+pub async fn liveness<E: Env, C: Client, R: Recorder>(worker: &mut Worker<E, C, R>, bound: Duration) -> NodeProgress {
     let node = worker.client.node();
-    let keys = generator.keys();
+    let keys = worker.generator.keys();
     assert!(!keys.is_empty(), "a workload has keys");
     let key = &keys[worker.lane.index as usize % keys.len()];
     let mut session = Session::new(worker, bound);
@@ -214,11 +173,11 @@ pub async fn liveness<E: Env, C: Client, R: Recorder>(
             break;
         }
         let op = if write_after.is_none() {
-            generator.write(key)
+            session.worker.generator.write(key)
         } else {
-            generator.read(key)
+            session.worker.generator.read(key)
         };
-        is_again = !is_left_out && !session.perform(generator, &op).await;
+        is_again = !is_left_out && !session.perform(&op).await;
         if !is_again {
             let after = Some(session.now().saturating_sub(began));
             if write_after.is_none() {
@@ -312,8 +271,7 @@ pub struct NodeReads {
 /// Reads each of `keys` through the client's node until one read of it has succeeded, or until no further key has been
 /// read for `bound`. Each attempt is an operation of its own; a key that fails does not hold up the others.
 pub async fn final_reads<E: Env, C: Client, R: Recorder>(
-    worker: Worker<'_, E, C, R>,
-    generator: &mut dyn Generator,
+    worker: &mut Worker<E, C, R>,
     keys: &BTreeSet<String>,
     bound: Duration,
 ) -> NodeReads {
@@ -332,18 +290,18 @@ pub async fn final_reads<E: Env, C: Client, R: Recorder>(
                 break;
             }
             loop {
-                let op = generator.read(key);
-                if !session.perform(generator, &op).await {
+                let op = session.worker.generator.read(key);
+                if !session.perform(&op).await {
                     break;
                 }
-                if generator.is_read_out(key) {
+                if session.worker.generator.is_read_out(key) {
                     read.insert(key.clone());
                     // A long run can leave more keys than one client reads within the bound.
                     session.reset_deadline(bound);
                     break;
                 }
                 session
-                    .sleep_until(session.now().saturating_add(generator.reread_delay()))
+                    .sleep_until(session.now().saturating_add(session.worker.generator.reread_delay()))
                     .await;
                 if session.is_over() {
                     break;

@@ -48,6 +48,7 @@ mod rpc;
 mod session;
 #[doc(hidden)]
 pub mod watch;
+mod worker;
 mod write_kind;
 
 #[doc(hidden)]
@@ -81,9 +82,9 @@ pub use roles::{FunctionRoles, Role};
 #[doc(hidden)]
 pub use rotation::KeyRotation;
 #[doc(hidden)]
-pub use session::{Counts, Settings, Worker};
-#[doc(hidden)]
 pub use watch::{WatchRequests, WatchResult, WatchStream, Watches};
+#[doc(hidden)]
+pub use worker::{Counts, Performed, Settings, Worker};
 #[doc(hidden)]
 pub use write_kind::WriteKind;
 #[doc(hidden)]

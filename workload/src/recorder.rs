@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tribunal_history::{Cause, MemberId, NodeId, ProcessId, Revision, Term, Value};
+use tribunal_history::{Cause, MemberId, NodeId, ProcessId, Revision, Seq, Term, Value};
 
 /// The contents of a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,10 +28,10 @@ pub enum Completion {
     Info(Cause),
 }
 
-/// Records operations in the total order of a run. Each method takes the next [`tribunal_history::Seq`].
+/// Records operations in the total order of a run. Each method takes the next [`Seq`].
 pub trait Recorder: Clone + Send + Sync + 'static {
-    /// Records an invocation. Must be called before the first byte is sent.
-    fn invoked(&self, process: ProcessId, node: NodeId, function: &str, input: &Value);
+    /// Records an invocation, and returns its number. Must be called before the first byte is sent.
+    fn invoked(&self, process: ProcessId, node: NodeId, function: &str, input: &Value) -> Seq;
 
     /// Records a completion. Must be called after the response was decoded or the client gave up.
     fn completed(&self, process: ProcessId, completion: &Completion);

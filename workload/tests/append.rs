@@ -4,13 +4,12 @@
 
 use crate::support;
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::support::World;
 use bytes::Bytes;
-use tribunal_history::{CauseCode, NodeId, ProcessId, Value};
+use tribunal_history::{CauseCode, NodeId, ProcessId, Seq, Value};
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::mvccpb;
 use tribunal_workload::{
@@ -25,10 +24,11 @@ struct Memory {
 }
 
 impl Recorder for Memory {
-    fn invoked(&self, process: ProcessId, _node: NodeId, function: &str, input: &Value) {
+    fn invoked(&self, process: ProcessId, _node: NodeId, function: &str, input: &Value) -> Seq {
         assert_eq!(function, "txn");
         let before = self.open.lock().expect("not poisoned").insert(process, input.clone());
         assert_eq!(before, None, "one at a time");
+        Seq(0)
     }
 
     fn completed(&self, process: ProcessId, completion: &Completion) {
@@ -144,25 +144,15 @@ fn run_workload(habit: Habit) -> Vec<(Value, Completion)> {
     support::run(async {
         let world = World::new(7);
         let memory = Memory::default();
-        let mut client = Fake {
+        let client = Fake {
             habit,
             store: BTreeMap::new(),
             revision: 1,
         };
-        let stop = AtomicBool::new(false);
-        let lane = ClientIndex { index: 0, count: 1 };
-        let worker = Worker {
-            env: &world,
-            client: &mut client,
-            recorder: &memory,
-            process: ProcessId(1_000_000),
-            lane,
-            settings: Settings::at_rate(20.0, 1),
-            stop: &stop,
-            kept: None,
-        };
-        let mut append = Append::new(AppendSettings::default(), lane);
-        let report = work(worker, &mut append, Duration::from_secs(10), || false).await;
+        let append = Append::new(AppendSettings::default(), ClientIndex { index: 0, count: 1 });
+        let mut worker = Worker::new(world.clone(), client, Box::new(append), memory.clone());
+        worker.settings = Settings::at_rate(20.0, 1);
+        let report = work(&mut worker, Duration::from_secs(10), || false).await;
         assert!(
             world.now() <= Duration::from_secs(12),
             "all its requests share one deadline"

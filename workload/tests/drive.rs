@@ -19,8 +19,8 @@ use tribunal_history::{
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::mvccpb;
 use tribunal_workload::{
-    Call, Client, ClientIndex, ClientReport, Completion, Failure, Generator as _, NodeProgress, NodeReads, Recorder,
-    Register, RegisterSettings, Response, Settings, Worker, final_reads, liveness, progress_property, work,
+    Call, Client, ClientIndex, ClientReport, Completion, Failure, NodeProgress, NodeReads, Recorder, Register,
+    RegisterSettings, Response, Settings, Worker, final_reads, liveness, progress_property, work,
 };
 
 const NODE: NodeId = NodeId(2);
@@ -42,10 +42,11 @@ impl History {
         }
     }
 
-    fn add(&self, make: impl FnOnce(Seq, u64) -> Event) {
+    fn add(&self, make: impl FnOnce(Seq, u64) -> Event) -> Seq {
         let mut events = self.events.lock().expect("not poisoned");
-        let event = make(Seq(events.len() as u64), self.world.now().as_nanos() as u64);
-        events.push(event);
+        let seq = Seq(events.len() as u64);
+        events.push(make(seq, self.world.now().as_nanos() as u64));
+        seq
     }
 
     /// Returns the operations; a history that contradicts itself fails the test.
@@ -56,7 +57,7 @@ impl History {
 }
 
 impl Recorder for History {
-    fn invoked(&self, process: ProcessId, node: NodeId, function: &str, input: &Value) {
+    fn invoked(&self, process: ProcessId, node: NodeId, function: &str, input: &Value) -> Seq {
         self.add(|seq, time_ns| {
             Event::Invoke(Invocation {
                 seq,
@@ -66,7 +67,7 @@ impl Recorder for History {
                 function: function.to_owned(),
                 input: input.clone(),
             })
-        });
+        })
     }
 
     fn completed(&self, process: ProcessId, completion: &Completion) {
@@ -273,12 +274,21 @@ fn settings() -> Settings {
     Settings::at_rate(10.0, 1)
 }
 
+fn new_worker(world: &World, client: Fake, history: &History) -> Worker<World, Fake, History> {
+    let register = Register::new(RegisterSettings::default(), LANE);
+    Worker {
+        lane: LANE,
+        settings: settings(),
+        ..Worker::new(world.clone(), client, Box::new(register), history.clone())
+    }
+}
+
 /// Runs one client for `seconds` on a node with these behaviours; stops it after `stop_ms`, if given.
 fn run_work(seed: u64, habits: &[(u64, Habit)], seconds: u64, stop_ms: Option<u64>) -> (ClientReport, Vec<Operation>) {
     support::run(async {
         let world = World::new(seed);
         let history = History::new(&world);
-        let mut client = Fake::new(&world, habits);
+        let client = Fake::new(&world, habits);
         let calls = client.calls.clone();
         let stop = Arc::new(AtomicBool::new(false));
         if let Some(ms) = stop_ms {
@@ -288,18 +298,9 @@ fn run_work(seed: u64, habits: &[(u64, Habit)], seconds: u64, stop_ms: Option<u6
                 stop.store(true, Ordering::Relaxed);
             });
         }
-        let worker = Worker {
-            env: &world,
-            client: &mut client,
-            recorder: &history,
-            process: history.new_process(),
-            lane: LANE,
-            settings: settings(),
-            stop: &stop,
-            kept: None,
-        };
-        let mut register = Register::new(RegisterSettings::default(), LANE);
-        let report = work(worker, &mut register, Duration::from_secs(seconds), || false).await;
+        let mut worker = new_worker(&world, client, &history);
+        worker.stop = stop;
+        let report = work(&mut worker, Duration::from_secs(seconds), || false).await;
         let operations = history.operations();
         assert_eq!(
             operations.len() as u64,
@@ -338,6 +339,32 @@ fn worker_keeps_requested_rate_on_healthy_node() {
         );
         assert!(operation.revision >= Some(Revision(1)));
     }
+}
+
+#[test]
+fn process_retires_after_an_indeterminate_or_abandoned_operation() {
+    let operations = support::run(async {
+        let world = World::new(1);
+        let history = History::new(&world);
+        let mut worker = new_worker(&world, Fake::new(&world, &[(100, Habit::Silent)]), &history);
+        let mut write = async || {
+            let op = worker.generator.write("k0");
+            worker.connect_and_perform(&op).await.expect("a connection")
+        };
+
+        assert!(write().await.is_ok());
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let timed_out = write().await;
+        assert_eq!(
+            (timed_out.invoked, timed_out.took),
+            (Seq(2), Settings::OPERATION_TIMEOUT)
+        );
+        assert!(tokio::time::timeout(Duration::from_millis(1), write()).await.is_err());
+        write().await;
+        history.operations()
+    });
+    let processes = Vec::from_iter(operations.iter().map(|operation| operation.process.0));
+    assert_eq!(processes, [0, 0, 1, 2]);
 }
 
 #[test]
@@ -462,19 +489,10 @@ fn run_liveness_of(
     support::run(async {
         let world = World::new(1);
         let history = History::new(&world);
-        let mut client = Fake::new(&world, habits);
-        let worker = Worker {
-            env: &world,
-            client: &mut client,
-            recorder: &history,
-            process: history.new_process(),
-            lane: LANE,
-            settings: settings(),
-            stop: &AtomicBool::new(false),
-            kept,
-        };
-        let mut register = Register::new(RegisterSettings::default(), LANE);
-        let progress = liveness(worker, &mut register, Duration::from_secs(bound)).await;
+        let client = Fake::new(&world, habits);
+        let mut worker = new_worker(&world, client, &history);
+        worker.kept = kept.cloned();
+        let progress = liveness(&mut worker, Duration::from_secs(bound)).await;
         (progress, history.operations())
     })
 }
@@ -547,19 +565,9 @@ fn run_final_reads(habits: &[(u64, Habit)], sick: &[&str]) -> (NodeReads, Vec<Op
         let mut client = Fake::new(&world, habits);
         client.sick_keys = sick.iter().map(|key| Bytes::from(format!("/register/{key}"))).collect();
         client.store.insert("/register/k1".into(), "41".into());
-        let worker = Worker {
-            env: &world,
-            client: &mut client,
-            recorder: &history,
-            process: history.new_process(),
-            lane: LANE,
-            settings: settings(),
-            stop: &AtomicBool::new(false),
-            kept: None,
-        };
-        let mut register = Register::new(RegisterSettings::default(), LANE);
-        let keys: BTreeSet<String> = register.keys().into_iter().collect();
-        let reads = final_reads(worker, &mut register, &keys, Duration::from_secs(5)).await;
+        let mut worker = new_worker(&world, client, &history);
+        let keys: BTreeSet<String> = worker.generator.keys().into_iter().collect();
+        let reads = final_reads(&mut worker, &keys, Duration::from_secs(5)).await;
         (reads, history.operations())
     })
 }

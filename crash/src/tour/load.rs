@@ -53,7 +53,7 @@ impl ClientLoad {
         let mut last = Instant::now();
         let mut failures = 0;
 
-        while !client.generator.is_exhausted() {
+        while !client.worker.generator.is_exhausted() {
             let is_reachable = is_routed || session.nodes.is_up(node) && self.avoided.get() != Some(node);
             let gap = match self.pace.get() {
                 WritePace::Rest => Duration::MAX,

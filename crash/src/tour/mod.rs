@@ -11,10 +11,10 @@ use itertools::Itertools as _;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use tokio::time::sleep;
+use tribunal_harness::support::waiting::watch;
 use tribunal_history::text::listed;
 use tribunal_history::{Fault, FaultKind, NodeId};
-use tribunal_nemesis::{Effect, Target as _, fault_name};
+use tribunal_nemesis::{Effect, PlacedFault, fault_name};
 use tribunal_world_process::ClusterTarget;
 use tribunal_world_process::disk::monotonic_ns;
 
@@ -254,14 +254,8 @@ impl RecordingTourHost<'_> {
 
     /// Waits for a condition, and returns false if the time or the test is over first.
     async fn wait_until(&self, limit: Duration, condition: impl Fn() -> bool) -> bool {
-        let began = Instant::now();
-        while !condition() {
-            if began.elapsed() > limit || self.session.executor.shared.is_over() {
-                return false;
-            }
-            sleep(WATCH_INTERVAL).await;
-        }
-        true
+        let watch = watch(WATCH_INTERVAL, || self.session.executor.shared.is_over());
+        watch.until(limit, condition).await.is_met()
     }
 
     /// Lets the clients write until `count` writes are acknowledged, or for half of the tour's time. Returns false if the
@@ -335,21 +329,24 @@ impl TourHost for RecordingTourHost<'_> {
             FaultKind::MemberReplace => format!("the tour replaces {} by a new member", listed(nodes)),
             _ => format!("the tour runs {} on {}", fault_name(fault), listed(nodes)),
         });
-        self.session.faults.borrow_mut().push((fault.clone(), nodes.to_vec()));
-        let started = self.target().start(fault, nodes).await;
-        started.map_err(|error| NoEffectReason(error.to_string()))
+        let placed = PlacedFault::new(fault.clone(), nodes.to_vec());
+        let started = self.session.nemesis.lock().await.start(placed).await;
+        started.map(drop).map_err(|failed| NoEffectReason(failed.error.0))
     }
 
     async fn effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
-        self.target().effect(fault, nodes).await
+        let mut nemesis = self.session.nemesis.lock().await;
+        let handle = nemesis.find(fault, nodes).expect("the tour has started it");
+        nemesis.look_for_proof(&handle).await
     }
 
     async fn stop_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), AbortReason> {
         if fault.kind() == FaultKind::Isolate {
             self.log_action(format!("the tour reconnects {}", listed(nodes)));
         }
-        self.target().stop(fault, nodes).await.map_err(anyhow::Error::new)?;
-        self.session.faults.borrow_mut().retain(|(active, _)| active != fault);
+        let mut nemesis = self.session.nemesis.lock().await;
+        let handle = nemesis.find(fault, nodes).expect("the tour has started it");
+        nemesis.undo(&handle).await.map_err(anyhow::Error::new)?;
         Ok(())
     }
 

@@ -20,12 +20,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tribunal_env::{AsyncRuntime as _, Env};
+use tribunal_env::Env;
 use tribunal_history::{FaultKind, NodeId};
 
-use super::{Driver, STOP_POLL_INTERVAL};
+use super::Driver;
 use crate::resolve::format_nodes;
-use crate::target::{Effect, NemesisRecorder, Target};
+use crate::target::Target;
 
 /// The time for which a fault continues after a failover, so that clients use the old and the new leader at once.
 const AFTER_FAILOVER: Duration = Duration::from_secs(1);
@@ -106,7 +106,7 @@ impl<'a> AdaptiveTiming<'a> {
     }
 }
 
-impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
+impl<E: Env, T: Target> Driver<'_, '_, E, T> {
     /// Waits until the store is ready for a step.
     pub(super) async fn await_recovery(&mut self, number: u32) {
         // An active fault may be what keeps the store from serving.
@@ -163,13 +163,13 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         };
 
         let active = &self.active[index];
-        let nodes = active.nodes.clone();
+        let nodes = active.handle.nodes().to_vec();
         let started = active.started;
         let hit_leader = active.hit_leader;
         let can_fail_over = matches!(kind, FaultKind::Kill | FaultKind::Pause | FaultKind::Isolate)
-            && matches!(active.effect, Effect::Proved(_))
+            && active.handle.is_proved()
             && nodes.len() == 1
-            && self.target.nodes().len() > 1;
+            && self.nemesis.target.nodes().len() > 1;
 
         // The first fault of each kind may always be held. Later ones are held only while the total delay is less than
         // a third of the run so far. `began` moves with each delay, so `schedule_time` excludes the delays.
@@ -218,18 +218,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     /// wait, since it moves with the schedule. Returns false after a timeout.
     async fn pause_schedule(&mut self, within: Duration, is_done: impl Fn() -> bool) -> bool {
         let began = self.now();
-        let mut waited = Duration::ZERO;
-        while !is_done() && !self.stop.load(Ordering::Relaxed) {
-            if waited >= within {
-                self.delay_schedule(waited);
-                return false;
-            }
-            E::Runtime::sleep(STOP_POLL_INTERVAL).await;
-            waited = self.now().saturating_sub(began);
-        }
-
-        self.delay_schedule(waited);
-        true
+        let waited = self.watch().until(within, is_done).await;
+        self.delay_schedule(self.now().saturating_sub(began));
+        !waited.is_missed()
     }
 
     /// Moves all remaining times of the schedule.

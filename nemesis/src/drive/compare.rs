@@ -1,13 +1,12 @@
 //! Has the replicas compared between two faults, before a later snapshot can repair what a restart has damaged.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tribunal_env::{AsyncRuntime as _, Env};
+use tribunal_env::Env;
 use tribunal_history::FaultKind;
 
-use super::{Driver, STOP_POLL_INTERVAL};
-use crate::target::{NemesisRecorder, Target};
+use super::Driver;
+use crate::target::Target;
 use crate::walk::{Load, Order, WalkLink};
 
 /// The faults get at least this many times as much time as the comparisons.
@@ -32,7 +31,7 @@ impl Comparisons {
     }
 }
 
-impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
+impl<E: Env, T: Target> Driver<'_, '_, E, T> {
     /// Pauses the schedule and the load for a comparison, if a node has restarted and the store has served since.
     pub(super) async fn compare_after_restart(&mut self, link: &WalkLink<'_>) {
         let began = self.now();
@@ -50,9 +49,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         };
         link.orders().extend([quiet, Order::Compare, Order::End]);
         // The clients limit the time of each order.
-        while !link.orders().is_empty() && !self.stop.load(Ordering::Relaxed) {
-            E::Runtime::sleep(STOP_POLL_INTERVAL).await;
-        }
+        let _ = self.watch().until(Duration::MAX, || link.orders().is_empty()).await;
 
         let took = self.now().saturating_sub(began);
         self.comparisons.restarted = None;

@@ -11,9 +11,8 @@
 //! 3.0 s  stop the fault                                   Stop
 //! ```
 //!
-//! Every fault that was started is stopped, even if it started only in part or the run ends early. At the end, the
-//! whole cluster is healed once more. Every call to the [`Target`] (the cluster under test) has a timeout, so a target
-//! that hangs cannot hang the run.
+//! The driver only decides when and where. The [`Nemesis`] starts, proves, undoes and records each fault. At the end, the
+//! whole cluster is healed once more.
 //!
 //! Steps overlap only where the schedule says so. If a step is slow to undo, the next one starts late. It then ends as
 //! planned, but keeps at least half of its duration. No step starts after the time limit. The target gets one call at
@@ -29,7 +28,7 @@
 //!
 //! With [`AdaptiveTiming`], the driver also waits for the store, which makes the run longer.
 //!
-//! If a future of [`drive()`] is dropped halfway, nothing is undone. The caller must then heal the target.
+//! If a future of [`drive()`] is dropped halfway, nothing is undone. The caller must then call [`Nemesis::heal`].
 
 mod adapt;
 mod compare;
@@ -37,7 +36,6 @@ mod requested;
 mod walk;
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -48,12 +46,14 @@ use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Schedule, Select
 pub use self::adapt::{AdaptiveTiming, StoreObserver};
 use crate::exclude::{Exclusion, FaultContext};
 use crate::footprint::Footprint;
+use crate::handle::{FaultHandle, Nemesis, PlacedFault, StartError};
 use crate::overlap::can_overlap;
 use crate::placement::{PlacementContext, PlacementError};
 use crate::requests::{FaultRequests, RequestState, RequestedFault};
 use crate::resolve::{View, format_nodes, needs_leader, targets_need_leader};
-use crate::target::{Effect, FaultError, NemesisRecorder, Retarget, Target};
+use crate::target::{Effect, FaultError, Retarget, Target};
 use crate::triggers::{Firing, Triggers};
+use crate::wait::Watch;
 use crate::walk::{WalkLink, is_walk};
 
 /// Time between two checks of the stop flag: short enough that an interrupted run seems to end at once.
@@ -70,14 +70,6 @@ const PROOF_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Timeout for finding the leader. After it, the step's fallback node is used, since the fault must not be late.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Timeout for all other calls to the target, far longer than a process takes to start.
-const TARGET_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Returns the timeout for starting or stopping a fault. It exceeds the target's own, whose error says more.
-fn fault_timeout(target: &impl Target) -> Duration {
-    TARGET_TIMEOUT.max(target.fault_timeout().saturating_add(Duration::from_secs(2)))
-}
 
 /// Results of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,26 +108,24 @@ pub enum StepEnd {
     NotStarted,
 }
 
-/// Applies `schedule` to `target` until `time_limit` has passed or `stop` is set, then heals. Ends soon after either; a
+/// Follows `schedule` until `time_limit` has passed or `stop` is set, then heals. Ends soon after either; a
 /// fault that is active at that time is cut short and undone.
 ///
 /// With a timing, the schedule and its time limit are extended by the time that the store needs. With a link to the
 /// clients, the schedule may have [walks](crate::walk).
-pub async fn drive<E: Env, T: Target, R: NemesisRecorder>(
-    env: &E,
-    target: &mut T,
-    recorder: &R,
+pub async fn drive<E: Env, T: Target>(
+    nemesis: &mut Nemesis<E, T>,
     (schedule, timing): (&Schedule, Option<&mut AdaptiveTiming<'_>>),
     link: Option<&WalkLink<'_>>,
     time_limit: Duration,
     stop: &AtomicBool,
 ) -> NemesisResult {
+    let env = nemesis.env().clone();
     let began = env.clock().monotonic();
     let mut driver = Driver {
-        env,
-        triggers: target.triggers(),
-        target,
-        recorder,
+        env: &env,
+        triggers: nemesis.target.triggers(),
+        nemesis,
         steps: schedule.steps.clone(),
         scheduled_count: u32::try_from(schedule.steps.len()).unwrap_or(u32::MAX),
         seed: schedule.seed,
@@ -152,7 +142,7 @@ pub async fn drive<E: Env, T: Target, R: NemesisRecorder>(
     };
 
     driver.run(link).await;
-    let healed = driver.heal().await;
+    let healed = driver.nemesis.heal().await;
     NemesisResult {
         steps: driver.outcomes.into_values().collect(),
         healed,
@@ -160,10 +150,9 @@ pub async fn drive<E: Env, T: Target, R: NemesisRecorder>(
 }
 
 /// The state of the nemesis loop. A step's `number` is its index in `steps`; an `index` refers to `active`.
-struct Driver<'a, 't, E, T, R> {
+struct Driver<'a, 't, E, T> {
     env: &'a E,
-    target: &'a mut T,
-    recorder: &'a R,
+    nemesis: &'a mut Nemesis<E, T>,
     triggers: Option<Arc<dyn Triggers>>,
     /// The steps of the schedule, followed by those that triggers added.
     steps: Vec<Step>,
@@ -191,17 +180,13 @@ struct Driver<'a, 't, E, T, R> {
 /// A step whose fault has been started and not yet stopped.
 struct ActiveStep {
     number: u32,
-    nodes: Vec<NodeId>,
+    handle: FaultHandle,
     footprint: Footprint,
-    /// The event that started it; empty if it started at its time.
-    cause: String,
     /// The time from which it was fully applied.
     started: Duration,
     /// True if adaptive timing knew one of its nodes as the leader at that time.
     hit_leader: bool,
     ends: Duration,
-    /// The proof, or the reason why there is none so far.
-    effect: Effect,
     next_check: Duration,
 }
 
@@ -215,7 +200,7 @@ enum NextAction {
     Stop(usize),
 }
 
-impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
+impl<'a, E: Env, T: Target> Driver<'a, '_, E, T> {
     /// Runs the nemesis loop, and then undoes the faults that are still active.
     async fn run(&mut self, link: Option<&WalkLink<'_>>) {
         let mut next_step = 0;
@@ -300,7 +285,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         let active_steps = || self.active.iter().enumerate();
         let stops = active_steps().map(|(index, active)| (active.ends, NextAction::Stop(index)));
         let checks = active_steps()
-            .filter(|(_, active)| matches!(active.effect, Effect::NotYet(_)) && active.next_check < active.ends)
+            .filter(|(_, active)| !active.handle.is_proved() && active.next_check < active.ends)
             .map(|(index, active)| (active.next_check, NextAction::CheckEffect(index)));
 
         // A step waits for every active step that was planned to end before it, so that delays add no overlap.
@@ -371,7 +356,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             fault,
         };
 
-        let is_member = self.target.nodes().contains(&node);
+        let is_member = self.nemesis.target.nodes().contains(&node);
         let placed = match &target {
             Some(select) => self.resolve_selection(&step.fault, select).await,
             None => self.choose_nodes(&step, Some(node)).await,
@@ -394,7 +379,10 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             .active
             .iter()
             .all(|active| can_overlap(self.step(active.number).fault.kind()));
-        all_can_overlap && self.find_conflict(&self.target.footprint(fault, nodes)).is_none()
+        all_can_overlap
+            && self
+                .find_conflict(&self.nemesis.target.footprint(fault, nodes))
+                .is_none()
     }
 
     /// Starts a step of the schedule. `event_node` is the node of the event that it has waited for.
@@ -405,7 +393,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             Err(error) => {
                 let reason = error.to_string();
                 self.notify_triggers(|triggers| _ = triggers.wait_for(None));
-                self.record_nemesis_event(number, NemesisAction::Error, &[], &reason);
+                self.record_step(number, NemesisAction::Error, &reason);
                 self.set_outcome(number, Vec::new(), StepEnd::Error, reason);
                 return;
             }
@@ -413,7 +401,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
         // The schedule has priority: it ends conflicting faults early. A fault that must run alone also ends all
         // triggered and requested faults.
-        let footprint = self.target.footprint(&step.fault, &nodes);
+        let footprint = self.nemesis.target.footprint(&step.fault, &nodes);
         let scheduled = self.scheduled_count;
         let must_end = |active: &ActiveStep| {
             active.footprint.conflicts_with(&footprint)
@@ -455,8 +443,6 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             E::Runtime::sleep(TRIGGER_POLL_INTERVAL).await;
         }
 
-        self.record_nemesis_event(number, NemesisAction::Start, &nodes, &cause);
-
         // A late step still ends as planned, unless that would leave it less than half of its duration.
         let duration = Duration::from_millis(step.duration_ms);
         let ends = self
@@ -464,51 +450,43 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             .1
             .max(self.now().saturating_add(duration / 2));
 
-        let result = with_timeout::<E, _>(
-            fault_timeout(&*self.target),
-            "starting the fault",
-            self.target.start(&step.fault, &nodes),
-        )
-        .await;
+        let placed = PlacedFault::new(step.fault.clone(), nodes.clone());
+        let result = self.nemesis.start(placed.in_step(number).because(cause)).await;
         if let Some(triggers) = triggers {
             triggers.started(result.is_ok());
         }
 
         match result {
-            Ok(()) => {
+            Ok(handle) => {
                 self.active.push(ActiveStep {
                     number,
-                    footprint: self.target.footprint(&step.fault, &nodes),
+                    footprint: self.nemesis.target.footprint(&step.fault, &nodes),
                     hit_leader: self.timing.as_ref().is_some_and(|timing| timing.has_leader_in(&nodes)),
-                    nodes,
-                    cause,
+                    handle,
                     started: self.now(),
                     ends,
-                    effect: Effect::NotYet(String::new()),
                     next_check: self.now(),
                 });
                 self.check_effect(self.active.len() - 1).await;
             }
-            Err(FaultError(reason)) => {
-                self.record_nemesis_event(number, NemesisAction::Error, &nodes, &reason);
-                // The fault may have been applied in part.
-                self.undo_fault(number, &nodes).await;
-                self.set_outcome(number, nodes, StepEnd::Error, reason);
+            Err(StartError { handle, error }) => {
+                self.undo_fault(number, &handle).await;
+                self.set_outcome(number, nodes, StepEnd::Error, error.0);
             }
         }
     }
 
     /// Returns the exclusion that keeps a step from starting on `nodes` now, if there is one.
     async fn forbidding_exclusion(&mut self, number: u32, nodes: &[NodeId]) -> Option<Exclusion> {
-        let mut exclusions = self.target.exclusions(number < self.scheduled_count);
+        let mut exclusions = self.nemesis.target.exclusions(number < self.scheduled_count);
         exclusions.retain(|exclusion| exclusion.applies_to(&self.step(number).fault));
         let leader = self.leader_if(exclusions.iter().any(Exclusion::is_leader)).await;
 
-        let members = self.target.nodes();
+        let members = self.nemesis.target.nodes();
         let active: Vec<_> = self
             .active
             .iter()
-            .map(|active| (&self.step(active.number).fault, &active.nodes[..]))
+            .map(|active| (active.handle.fault(), active.handle.nodes()))
             .collect();
         let context = FaultContext::new(&members, leader, &active);
         exclusions
@@ -519,7 +497,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     /// Asks for the leader only if it is needed, since that takes time.
     async fn leader_if(&mut self, is_needed: bool) -> Option<NodeId> {
         match is_needed {
-            true => E::Runtime::timeout(LEADER_TIMEOUT, self.target.leader())
+            true => E::Runtime::timeout(LEADER_TIMEOUT, self.nemesis.target.leader())
                 .await
                 .unwrap_or(None),
             false => None,
@@ -532,12 +510,12 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
         // An override applies only if its nodes are known. Otherwise, the cluster chooses the nodes of a custom fault,
         // and any other fault uses its own selection.
-        let select = match self.target.retarget(step) {
+        let select = match self.nemesis.target.retarget(step) {
             Some(Retarget::To(select)) => select,
             Some(Retarget::Triggered) if let Some(node) = event_node => Select::Nodes { nodes: vec![node] },
             Some(Retarget::SameAs(earlier)) if let Some(nodes) = self.nodes_hit_by(&earlier) => Select::Nodes { nodes },
             _ if let Some(name) = fault.injected().own_name()
-                && let Some(nodes) = self.target.choose(name) =>
+                && let Some(nodes) = self.nemesis.target.choose(name) =>
             {
                 Select::Nodes { nodes }
             }
@@ -550,15 +528,20 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     async fn resolve_selection(&mut self, fault: &Fault, select: &Select) -> Result<Vec<NodeId>, PlacementError> {
         let leader = self.leader_if(targets_need_leader(fault) || needs_leader(select)).await;
         let view = View {
-            members: self.target.nodes(),
-            spares: self.target.spares(),
+            members: self.nemesis.target.nodes(),
+            spares: self.nemesis.target.spares(),
             leader,
-            restarted: self.target.restarted(),
+            restarted: self.nemesis.target.restarted(),
         };
         let members = view.members.iter().copied();
         let placement = PlacementContext {
-            permitted: members.filter(|node| self.target.may_hit(fault, *node)).collect(),
-            is_busy: &|node| self.find_conflict(&self.target.footprint(fault, &[node])).is_some(),
+            permitted: members
+                .filter(|node| self.nemesis.target.may_hit(fault, *node))
+                .collect(),
+            is_busy: &|node| {
+                self.find_conflict(&self.nemesis.target.footprint(fault, &[node]))
+                    .is_some()
+            },
             view,
         };
         placement.choose_target_nodes(fault, select)
@@ -566,12 +549,12 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
     /// Returns the nodes that a step hit, or the sender of its link; `None` if it has not started.
     fn nodes_hit_by(&self, step: &Step) -> Option<Vec<NodeId>> {
-        let active = self.active.iter().map(|active| (active.number, &active.nodes));
+        let active = self.active.iter().map(|active| (active.number, active.handle.nodes()));
         let ended = self
             .outcomes
             .values()
             .rev()
-            .map(|outcome| (outcome.step, &outcome.nodes));
+            .map(|outcome| (outcome.step, &outcome.nodes[..]));
         let (_, nodes) = active.chain(ended).find(|(number, _)| self.step(*number) == step)?;
 
         let count = match step.fault {
@@ -591,33 +574,20 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     /// Checks for proof once.
     async fn check_effect(&mut self, index: usize) {
         let active = &self.active[index];
-        let fault = &self.steps[active.number as usize].fault;
         let others = self.active.iter().filter(|other| other.number != active.number);
-        let effect = if active.footprint.is_masked_by(others.map(|other| &other.footprint)) {
-            Effect::NotYet(format!(
-                "another fault killed or paused {}",
-                format_nodes(&active.nodes)
-            ))
+        if active.footprint.is_masked_by(others.map(|other| &other.footprint)) {
+            let nodes = format_nodes(active.handle.nodes());
+            active
+                .handle
+                .set_unproved(format!("another fault killed or paused {nodes}"));
         } else {
-            let response = E::Runtime::timeout(TARGET_TIMEOUT, self.target.effect(fault, &active.nodes)).await;
-            response.unwrap_or_else(|_| Effect::NotYet(timeout_message("looking for proof", TARGET_TIMEOUT)))
-        };
-
-        let effect = match effect {
-            Effect::Proved(proof) if !active.cause.is_empty() => Effect::Proved(format!("{}: {proof}", active.cause)),
-            effect => effect,
-        };
-        if let Effect::Proved(proof) = &effect {
-            self.record_nemesis_event(active.number, NemesisAction::Effective, &active.nodes, proof);
+            self.nemesis.look_for_proof(&active.handle).await;
         }
+
         if let Some(requested) = self.requested.get(&active.number) {
-            requested.set_state(RequestState::Active(effect.clone()));
+            requested.set_state(RequestState::Active(active.handle.effect()));
         }
-
-        let next_check = self.now().saturating_add(PROOF_POLL_INTERVAL);
-        let active = &mut self.active[index];
-        active.effect = effect;
-        active.next_check = next_check;
+        self.active[index].next_check = self.now().saturating_add(PROOF_POLL_INTERVAL);
     }
 
     async fn finish_active_steps(&mut self) {
@@ -628,56 +598,25 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
     /// Ends an active step. If it has no proof yet, checks one last time, unless the run is over.
     async fn finish_step(&mut self, index: usize) {
-        if matches!(self.active[index].effect, Effect::NotYet(_)) && !self.is_run_over() {
+        if !self.active[index].handle.is_proved() && !self.is_run_over() {
             self.check_effect(index).await;
         }
 
-        let ActiveStep {
-            number, nodes, effect, ..
-        } = self.active.remove(index);
-        let (end, detail) = match effect {
+        let ActiveStep { number, handle, .. } = self.active.remove(index);
+        self.undo_fault(number, &handle).await;
+        let (end, detail) = match handle.effect() {
             Effect::Proved(proof) => (StepEnd::Effective, proof),
-            Effect::NotYet(reason) => {
-                self.record_nemesis_event(number, NemesisAction::NoEffect, &nodes, &reason);
-                (StepEnd::NoEffect, reason)
-            }
+            Effect::NotYet(reason) => (StepEnd::NoEffect, reason),
         };
-
-        self.undo_fault(number, &nodes).await;
-        self.set_outcome(number, nodes, end, detail);
+        self.set_outcome(number, handle.nodes().to_vec(), end, detail);
     }
 
-    /// Stops the fault; if that fails, undoes everything instead. A recorded error means that an effect may remain.
-    async fn undo_fault(&mut self, number: u32, nodes: &[NodeId]) {
+    async fn undo_fault(&mut self, number: u32, handle: &FaultHandle) {
         let was_added_by_trigger = number >= self.scheduled_count && !self.requested.contains_key(&number);
-        self.notify_triggers(|triggers| triggers.ending(nodes, was_added_by_trigger));
+        self.notify_triggers(|triggers| triggers.ending(handle.nodes(), was_added_by_trigger));
 
-        let fault = &self.steps[number as usize].fault;
-        let stopped = with_timeout::<E, _>(
-            fault_timeout(&*self.target),
-            "stopping the fault",
-            self.target.stop(fault, nodes),
-        )
-        .await;
-        let detail = match stopped {
-            Ok(()) => String::new(),
-            Err(FaultError(reason)) => {
-                let healed = self.heal().await;
-                let reason = match healed {
-                    Ok(()) => format!("{reason}; everything was healed instead"),
-                    Err(FaultError(heal_error)) => format!("{reason}; healing failed too: {heal_error}"),
-                };
-                self.record_nemesis_event(number, NemesisAction::Error, nodes, &reason);
-                reason
-            }
-        };
-        self.record_nemesis_event(number, NemesisAction::Stop, nodes, &detail);
-    }
-
-    /// Undoes everything, and gives the cluster time to settle.
-    async fn heal(&mut self) -> Result<(), FaultError> {
-        let limit = fault_timeout(&*self.target).saturating_add(self.target.settles_within());
-        with_timeout::<E, _>(limit, "healing", self.target.heal()).await
+        // The history has any error, and the heal at the end decides whether an effect has remained.
+        let _ = self.nemesis.undo(handle).await;
     }
 
     fn set_outcome(&mut self, number: u32, nodes: Vec<NodeId>, end: StepEnd, detail: String) {
@@ -695,9 +634,16 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         self.outcomes.insert(number, outcome);
     }
 
-    fn record_nemesis_event(&self, number: u32, action: NemesisAction, nodes: &[NodeId], detail: &str) {
-        self.recorder
-            .nemesis(number, action, &self.step(number).fault, nodes, detail);
+    /// Records a stage of a step that starts no fault itself.
+    fn record_step(&self, number: u32, action: NemesisAction, detail: &str) {
+        let recorder = self.nemesis.recorder();
+        recorder.nemesis(number, action, &self.step(number).fault, &[], detail);
+    }
+
+    /// Returns a watch for waits that stop the schedule's clock, and so outlast the time limit.
+    fn watch(&self) -> Watch<'a, E> {
+        let stop = self.stop;
+        Watch::new(self.env, STOP_POLL_INTERVAL, move || stop.load(Ordering::Relaxed))
     }
 
     fn now(&self) -> Duration {
@@ -728,20 +674,4 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         }
         None
     }
-}
-
-/// Waits for `action`, but no longer than `limit`.
-async fn with_timeout<E: Env, F: Future<Output = Result<(), FaultError>> + Send>(
-    limit: Duration,
-    what: &str,
-    action: F,
-) -> Result<(), FaultError> {
-    match E::Runtime::timeout(limit, action).await {
-        Ok(result) => result,
-        Err(_) => Err(FaultError(timeout_message(what, limit))),
-    }
-}
-
-fn timeout_message(what: &str, limit: Duration) -> String {
-    format!("{what} took longer than {} s", limit.as_secs())
 }

@@ -8,9 +8,9 @@ use tribunal_history::{Select, Step};
 use super::Driver;
 use crate::requests::{FaultRequests, Request, RequestState, RequestedFault};
 use crate::resolve::with_target;
-use crate::target::{NemesisRecorder, Target};
+use crate::target::Target;
 
-impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
+impl<E: Env, T: Target> Driver<'_, '_, E, T> {
     pub(super) fn requests(&self) -> Option<&FaultRequests> {
         self.triggers.as_ref()?.requests()
     }
@@ -37,7 +37,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             fault: with_target(requested.fault.clone(), Select::Nodes { nodes: nodes.clone() }),
         };
 
-        let members = self.target.nodes();
+        let members = self.nemesis.target.nodes();
         if !nodes.iter().all(|node| members.contains(node)) || !self.can_start_without_conflict(&step.fault, &nodes) {
             return requested.set_state(RequestState::Ended("another fault was in the way".to_owned()));
         }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use tribunal_history::Value;
-use tribunal_workload::{Completion, Generator as _, Op, Reply, Workload};
+use tribunal_history::{Cause, CauseCode, Value};
+use tribunal_workload::{Completion, Op, Workload};
 use tribunal_world_process::system::file::SystemFile;
 
-use super::test_client::{OpResult, TestClient};
+use super::test_client::{TestClient, output};
 use tribunal_harness::config::resolve::DEFAULT_LIVENESS_BOUND;
 
 /// A request that got an error or no response, as opposed to a wrong result.
@@ -67,26 +67,25 @@ pub(super) async fn check_functions(
     file: &SystemFile,
     key: &str,
 ) -> anyhow::Result<()> {
-    let done = |op: &Op, answer: OpResult| match answer {
-        OpResult::Done(output) => Ok(output),
-        OpResult::Refused(why) | OpResult::Unknown(why) => Err(FailedRequest(format!("{} failed: {why}", op.function))),
+    let done = |op: &Op, result: Result<Value, Cause>| {
+        result.map_err(|cause| FailedRequest(format!("{} failed: {}", op.function, cause.text)))
     };
     let has = |name: &str| {
         file.functions()
             .get(&workload)
             .is_some_and(|functions| functions.contains(name))
     };
-    let read = probe.messages.read(key);
+    let read = probe.worker.generator.read(key);
 
     // A routed client may have to find the leader first.
     let before = probe
         .retry_until_ok(&read)
         .await
         .map_err(|why| anyhow!("{} failed: {why}", read.function))?;
-    let write = probe.messages.write(key);
+    let write = probe.worker.generator.write(key);
     match probe.retry_while_rejected(&write).await {
-        OpResult::Refused(why) => bail!("{} failed: {why}", write.function),
-        result => done(&write, result)?,
+        Completion::Fail(cause) => bail!("{} failed: {}", write.function, cause.text),
+        completion => done(&write, output(completion))?,
     };
     let value = written_value(&write);
     let number = |value: &Value| value.as_int().unwrap_or_default();
@@ -113,28 +112,33 @@ pub(super) async fn check_functions(
         );
     }
     if has("ack") {
-        let reply = Reply {
-            output: after,
-            ..Reply::default()
-        };
-        probe.messages.observe(&read, &Completion::Ok(reply));
-        let ack = probe.messages.read(key);
-        done(&ack, probe.perform(&ack).await)?;
+        let ack = probe.worker.generator.read(key);
+        done(&ack, output(probe.perform(&ack).await))?;
     }
     if !has("cas") {
         return Ok(());
     }
     let expect = number(value);
-    let swap = probe.messages.swap(key, expect);
-    done(&swap, probe.perform(&swap).await)?;
+    let swap = probe
+        .worker
+        .generator
+        .swap_from(key, expect)
+        .expect("only a register has cas");
+    done(&swap, output(probe.perform(&swap).await))?;
     // The register holds another value after the first swap, so the same comparison must fail.
-    let again = probe.messages.swap(key, expect);
+    let again = probe
+        .worker
+        .generator
+        .swap_from(key, expect)
+        .expect("only a register has cas");
     let expected = advice_for_client_kind(file, "return error 22", "match the rule `mismatch`");
     let rule = format!("a cas whose `from` is not the value must {expected}");
     match probe.perform(&again).await {
-        OpResult::Refused(_) => {}
-        OpResult::Unknown(why) => bail!(FailedRequest(format!("{rule}, but {why}"))),
-        OpResult::Done(_) => bail!("{rule}, but it succeeded"),
+        Completion::Fail(cause) if cause.code != CauseCode::NotConnected => {}
+        Completion::Fail(cause) | Completion::Info(cause) => {
+            bail!(FailedRequest(format!("{rule}, but {}", cause.text)))
+        }
+        Completion::Ok(_) => bail!("{rule}, but it succeeded"),
     }
     let held = probe.read_until(&read, allowed_staleness(file, workload), |held| {
         held == written_value(&swap)

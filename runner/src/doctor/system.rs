@@ -13,29 +13,34 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context as _, anyhow, bail};
 use tribunal_clients::BuiltInClient;
 use tribunal_env::Env as _;
+use tribunal_harness::support::waiting::watch;
 use tribunal_history::text::listed;
-use tribunal_history::{Fault, NodeId, ProcessId, Select, Value};
-use tribunal_nemesis::{Exclusion, FaultContext, Target as _};
+use tribunal_history::{Fault, NodeId, Value};
+use tribunal_nemesis::{Exclusion, FaultContext, Nemesis, PlacedFault, Target as _};
 use tribunal_workload::definition::Protocol;
-use tribunal_workload::{Client as _, ClientIndex, Generator, MessageSettings, Messages, Settings, Worker, Workload};
+use tribunal_workload::{Client as _, ClientIndex, Completion, MessageSettings, Messages, Worker, Workload};
 use tribunal_world_process::network::try_private_network;
 use tribunal_world_process::system::file::{ClientKind, Nodes, Route, SystemFile, SystemFileError, Timeouts};
-use tribunal_world_process::{Cluster, ClusterConfig, NetworkMode, ProcessWorld, System, SystemFiles, ToolEnv};
+use tribunal_world_process::{
+    Cluster, ClusterConfig, ClusterTarget, NetworkMode, ProcessWorld, System, SystemFiles, ToolEnv,
+};
 
 use super::functions::{
     FailedRequest, advice_for_client_kind, allowed_staleness, check_functions, read_contains, stale_read_remedy,
     written_value,
 };
 use super::leaders::{LeaderProblem, agreed_leader, describe_statuses};
-use super::test_client::{OpResult, TRIES, TestClient, recovery_timeout};
+use super::test_client::{TRIES, TestClient, recovery_timeout, repeat};
 use tribunal_harness::backend::process::start_notices::with_notices;
 use tribunal_harness::config::extensions::Extensions;
-use tribunal_harness::config::nemesis::trigger_set::KILL;
+use tribunal_harness::config::nemesis::trigger_set::{KILL, PAUSE};
 use tribunal_harness::execution::first_requests::FirstRequests;
 use tribunal_harness::execution::recorder::Recorder;
 use tribunal_harness::output::run_dir::RunDir;
 use tribunal_harness::support::threads::block_on_until;
 use tribunal_harness::support::{STAMP, counted};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The time for which a `status` without a leader is asked again.
 const FIRST_ELECTION_WAIT: Duration = Duration::from_secs(4);
@@ -293,12 +298,20 @@ impl SystemCheck<'_> {
             functions: self.file.functions().get(&workload).cloned(),
             ..MessageSettings::default()
         };
+        let env = ToolEnv::new(0);
+        let recorder = Recorder::in_memory(Box::new(*env.clock()), 0);
+        let client = self.world.honest_client(lane.index, node).for_workload(workload.name());
+        let mut worker = Worker::new(env, client, Box::new(Messages::new(workload, settings, lane)), recorder);
+        worker.settings.operation_timeout = self.within;
+        worker.settings.connect_timeout = self.within;
         TestClient {
-            client: self.world.honest_client(lane.index, node).for_workload(workload.name()),
-            messages: Messages::new(workload, settings, lane),
-            within: self.within,
+            worker,
             timeouts: self.timeouts,
         }
+    }
+
+    fn new_nemesis(&self) -> Nemesis<ToolEnv, ClusterTarget> {
+        Nemesis::new(ToolEnv::new(0), self.cluster.target(), ())
     }
 
     /// Checks that the nodes agree on a leader, if the file has a `leader`. Returns false if they are not one cluster, so
@@ -308,12 +321,11 @@ impl SystemCheck<'_> {
             return true;
         }
 
-        let deadline = Instant::now() + recovery_timeout(&self.timeouts);
-        let mut result = self.ask_for_leader().await;
-        while result.is_err() && Instant::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-            result = self.ask_for_leader().await;
-        }
+        let ask = async || {
+            let result = self.ask_for_leader().await;
+            (result.is_ok(), result)
+        };
+        let result = repeat(recovery_timeout(&self.timeouts), ask).await;
 
         match &result {
             Ok(node) => self.report_step(Status::Ok, &format!("`leader` names {node}")),
@@ -329,7 +341,7 @@ impl SystemCheck<'_> {
         }
 
         let began = Instant::now();
-        let result = loop {
+        let ask = async || {
             let mut statuses = Vec::new();
             for node in self.serving_nodes() {
                 statuses.push((node, self.cluster.ask_for_status(self.file, node).await));
@@ -341,11 +353,9 @@ impl SystemCheck<'_> {
                 Ok((_, false)) => FIRST_ELECTION_WAIT,
                 Err(_) => recovery_timeout(&self.timeouts),
             };
-            if began.elapsed() >= patience {
-                break result;
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
+            (began.elapsed() >= patience, result)
         };
+        let result = repeat(Duration::MAX, ask).await;
 
         match &result {
             Ok((description, _)) => self.report_step(Status::Ok, description),
@@ -406,32 +416,10 @@ impl SystemCheck<'_> {
                 .map(|node| self.new_client_with_prefix(workload, *node, &prefix)),
         );
 
-        let env = ToolEnv::new(0);
-        let recorder = Recorder::in_memory(Box::new(*env.clock()), 0);
-        let stop = AtomicBool::new(false);
-        let workers = probes.iter_mut().map(|probe| {
-            let worker = Worker {
-                env: &env,
-                client: &mut probe.client,
-                recorder: &recorder,
-                process: ProcessId(0),
-                lane: ClientIndex { index: 0, count: 1 },
-                settings: Settings {
-                    operation_timeout: probe.within,
-                    ..Settings::at_rate(0.0, 1)
-                },
-                stop: &stop,
-                kept: None,
-            };
-            (worker, &mut probe.messages as &mut dyn Generator)
-        });
+        let workers = probes.iter_mut().map(|probe| &mut probe.worker);
 
         // Waiting does not repair a client program that breaks the protocol.
-        let broken = async {
-            while self.cluster.troubles().all().is_empty() {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        };
+        let broken = until(|| !self.cluster.troubles().all().is_empty());
         tokio::select! {
             sent = requests.send(workers) => sent.map_err(|error| anyhow!(error.detail))?,
             () = broken => bail!("the client does not follow the protocol"),
@@ -472,7 +460,7 @@ impl SystemCheck<'_> {
                 }
             }
 
-            let step = match probe.client.node() {
+            let step = match probe.worker.client.node() {
                 leader if leader != *node => {
                     format!("{workload} through the leader {leader}; {node} itself was not tested")
                 }
@@ -527,31 +515,29 @@ impl SystemCheck<'_> {
 
     /// Writes while each node is paused. A write that is refused must never be visible.
     async fn check_rejected_writes(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
+        let mut nemesis = self.new_nemesis();
         let mut refused = Vec::new();
         for paused in nodes {
-            let pause = Fault::Pause {
-                select: Select::Nodes { nodes: vec![*paused] },
-            };
-            if self.skips_fault(&pause, &[*paused]).await {
+            if self.skips_fault(&PAUSE, &[*paused]).await {
                 continue;
             }
-            let mut target = self.cluster.target();
-            let started = target.start(&pause, &[*paused]).await;
+            let pause = nemesis
+                .inject(PlacedFault::on(PAUSE, &[*paused]), &watch(POLL_INTERVAL, || false))
+                .await?;
             let through: BTreeSet<NodeId> = [*paused, *nodes.last().unwrap_or(paused)].into();
             for node in through {
                 let mut probe = self.new_test_client(workload, node);
                 let key = format!("paused-{paused}-{node}");
-                let write = probe.messages.write(&key);
-                if let OpResult::Refused(why) = probe.perform(&write).await {
-                    refused.push((key, write, why));
+                let write = probe.worker.generator.write(&key);
+                if let Completion::Fail(cause) = probe.perform(&write).await {
+                    refused.push((key, write, cause.text));
                 }
             }
-            let stopped = target.stop(&pause, &[*paused]).await;
-            started.and(stopped)?;
+            nemesis.undo(&pause).await?;
         }
         let mut probe = self.new_test_client(workload, nodes[0]);
         for (key, write, why) in refused {
-            let read = probe.messages.read(&key);
+            let read = probe.worker.generator.read(&key);
             let output = probe.retry_until_ok(&read).await?;
             if read_contains(&output, written_value(&write)) {
                 let remedy =
@@ -567,28 +553,23 @@ impl SystemCheck<'_> {
 
     async fn check_restart(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
         let mut probe = self.new_test_client(workload, nodes[0]);
-        let write = probe.messages.write(RESTARTED_KEY);
+        let write = probe.worker.generator.write(RESTARTED_KEY);
         probe.retry_until_ok(&write).await?;
         if self.bypass_before_restart.is_none() {
             self.bypass_before_restart = self.cluster.find_proxy_bypass();
         }
 
-        let kill = Fault::Kill {
-            select: Select::Nodes { nodes: nodes.to_vec() },
-        };
-        let mut target = self.cluster.target();
-        let killed = target.start(&kill, nodes).await;
-        let started = target.stop(&kill, nodes).await;
-        killed.and(started)?;
+        let mut nemesis = self.new_nemesis();
+        let kill = nemesis
+            .inject(PlacedFault::on(KILL, nodes), &watch(POLL_INTERVAL, || false))
+            .await?;
+        nemesis.undo(&kill).await?;
+
         // A restart may take as long as the first start.
         let timeout = self.timeouts.start.max(recovery_timeout(&self.timeouts));
-        let crashed = async {
-            while self.cluster.unexpected_exits().is_empty() {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        };
+        let crashed = until(|| !self.cluster.unexpected_exits().is_empty());
         tokio::select! {
-        ready = target.wait_until_ready(timeout) => ready?,
+        ready = nemesis.target.wait_until_ready(timeout) => ready?,
         () = crashed => bail!("a node has crashed"),
         }
 
@@ -601,16 +582,16 @@ impl SystemCheck<'_> {
                 node.to_string()
             };
             let mut probe = self.new_test_client(workload, *node);
-            let read = probe.messages.read(RESTARTED_KEY);
+            let read = probe.worker.generator.read(RESTARTED_KEY);
             let output = probe
                 .retry_until_ok(&read)
                 .await
                 .map_err(|why| anyhow!("{node} does not serve: {why}"))?;
             let has_write = |output: &Value| read_contains(output, written_value(&write));
             let later = probe.read_until(&read, allowed_staleness(self.file, workload), has_write);
-            if !has_write(&output) && !matches!(later.await, OpResult::Done(output) if has_write(&output)) {
+            if !has_write(&output) && !matches!(later.await, Ok(output) if has_write(&output)) {
                 let replayed = probe.read_until(&read, REPLAY_TIME, has_write).await;
-                if matches!(replayed, OpResult::Done(output) if has_write(&output)) {
+                if matches!(replayed, Ok(output) if has_write(&output)) {
                     bail!(
                         "{server} served a stale read before it had caught up, which is a violation; {}",
                         stale_read_remedy(workload)
@@ -623,4 +604,9 @@ impl SystemCheck<'_> {
         }
         Ok(())
     }
+}
+
+/// Completes once a condition holds, however long that takes.
+async fn until(condition: impl Fn() -> bool) {
+    let _ = watch(POLL_INTERVAL, || false).until(Duration::MAX, condition).await;
 }

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::start_fault;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tribunal_history::{Direction, Fault, LinkEffect, NodeId, Select};
@@ -126,7 +127,7 @@ impl Probes {
     }
 
     async fn begin(&self, (fault, nodes): &Aimed) {
-        self.target.clone().start(fault, nodes).await.expect("it begins");
+        start_fault(&self.target, fault, nodes).await.expect("it begins");
     }
 
     async fn effect(&self, (fault, nodes): &Aimed) -> Effect {

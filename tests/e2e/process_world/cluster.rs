@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::start_fault;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tribunal_history::evidence::decode_to_end;
@@ -197,7 +198,7 @@ impl Running {
     }
 
     async fn start_and_prove(&mut self, fault: &Fault, nodes: &[NodeId]) -> String {
-        self.target.start(fault, nodes).await.expect("it starts");
+        start_fault(&self.target, fault, nodes).await.expect("it starts");
         let mut reason = String::new();
         let proved = async {
             loop {
@@ -349,7 +350,7 @@ async fn all_nodes_restart_after_simultaneous_kill() {
     assert_eq!(proof.matches("killed by signal 9").count(), 3, "{proof}");
     assert_eq!(run.target.leader().await, None);
     assert!(
-        run.target.start(&fault, &nodes).await.is_err(),
+        start_fault(&run.target, &fault, &nodes).await.is_err(),
         "nobody is left to kill"
     );
 
@@ -408,16 +409,13 @@ async fn heal_undoes_everything() {
         .expect("nothing to do");
     assert_eq!(run.recorder.count("n1 1 Started"), 0, "it stays down until the heal");
 
-    run.target
-        .start(&Fault::Pause { select: select(&[n2]) }, &[n2])
+    start_fault(&run.target, &Fault::Pause { select: select(&[n2]) }, &[n2])
         .await
         .expect("it starts");
-    run.target
-        .start(&isolate(&[n3], Direction::Both), &[n3])
+    start_fault(&run.target, &isolate(&[n3], Direction::Both), &[n3])
         .await
         .expect("it starts");
-    run.target
-        .start(&Fault::Kill { select: select(&[n3]) }, &[n3])
+    start_fault(&run.target, &Fault::Kill { select: select(&[n3]) }, &[n3])
         .await
         .expect("it starts");
     run.target.heal().await.expect("healed");
@@ -438,7 +436,11 @@ async fn isolation_is_unsupported_without_link_proxies() {
     let possible = supported_faults(&["partition", "link"]);
     assert_eq!(target.abilities(), possible);
     let nodes = [NodeId(1)];
-    assert!(target.start(&isolate(&nodes, Direction::Both), &nodes).await.is_err());
+    assert!(
+        start_fault(&target, &isolate(&nodes, Direction::Both), &nodes)
+            .await
+            .is_err()
+    );
     cluster.shutdown().await.expect("it is taken down");
     assert!(target.heal().await.is_err(), "nothing is started after the end");
 }

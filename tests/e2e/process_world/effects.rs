@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use crate::start_fault;
 use tribunal_history::{
     ClockEffect, Direction, DiskEffect, Fault, FolderEffect, FolderPart, LinkEffect, NodeId, Select,
 };
@@ -76,7 +77,7 @@ impl Running {
         assert!(!is_seen().await, "before {fault}");
         while !is_seen().await {
             assert!(Instant::now() < deadline, "{fault} has no effect");
-            target.start(&fault, &[node]).await.expect("it begins");
+            start_fault(&target, &fault, &[node]).await.expect("it begins");
             tokio::time::sleep(PATIENCE).await;
             target.stop(&fault, &[node]).await.expect("it ends");
         }
@@ -93,13 +94,13 @@ impl Running {
         };
         let start = async {
             let deadline = Instant::now() + BOUND;
-            target.start(&fault, nodes).await.expect("it begins");
+            start_fault(&target, &fault, nodes).await.expect("it begins");
             // On a busy machine, no put may have come between the copy and the kill.
             while format!("{:?}", target.effect(&fault, nodes).await).contains("has changed") {
                 assert!(Instant::now() < deadline, "{fault}: no file changes");
                 target.stop(&fault, nodes).await.expect("it ends");
                 self.succeeds(N1, put("k")).await;
-                target.start(&fault, nodes).await.expect("it begins");
+                start_fault(&target, &fault, nodes).await.expect("it begins");
             }
         };
         tokio::select! {
@@ -151,7 +152,7 @@ async fn kill_pause_and_partition_block_puts_until_healed() {
 async fn bridge_partitions_members_despite_spare_nodes() {
     let mut run = start_with(builtin(tribunal()), |config| config.spares = 2).await;
     let fault = Fault::Bridge { select: ANY };
-    run.target.start(&fault, &[N1]).await.expect("it begins");
+    start_fault(&run.target, &fault, &[N1]).await.expect("it begins");
     // Without n1, the others have to talk to each other, whichever node leads.
     let pause = Fault::Pause { select: ANY };
     run.begin(&pause, &[N1]).await;
@@ -232,7 +233,7 @@ async fn blocking_responses_applies_put_and_blocking_requests_delays_it() {
         client.connect(BOUND).await.expect("connected");
         client.call(get(key, 0), BOUND).await.expect("answered");
         let fault = Fault::CutClients { select: ANY, direction };
-        run.target.start(&fault, &[N1]).await.expect("it begins");
+        start_fault(&run.target, &fault, &[N1]).await.expect("it begins");
         let pending = tokio::spawn(async move { client.call(put(key), BOUND).await });
         run.proof(&fault, &[N1]).await;
         let deadline = Instant::now() + BOUND;

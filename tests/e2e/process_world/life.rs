@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::start_fault;
 use tribunal_history::{DiskEffect, Fault, FaultKind, NodeId, Select};
 use tribunal_nemesis::{Effect, Target as _};
 use tribunal_world::NoRecorder;
@@ -49,7 +50,7 @@ pub(super) async fn start_with(system: System, change: impl FnOnce(&mut ClusterC
 
 impl Running {
     pub(super) async fn begin(&mut self, fault: &Fault, nodes: &[NodeId]) -> String {
-        self.target.start(fault, nodes).await.expect("it begins");
+        start_fault(&self.target, fault, nodes).await.expect("it begins");
         self.proof(fault, nodes).await
     }
 

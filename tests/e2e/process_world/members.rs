@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::start_fault;
 use tribunal_history::evidence::{self, SnapshotOrigin};
 use tribunal_history::{Evidence, Fault, NodeId, Select};
 use tribunal_nemesis::{Effect, Target as _};
@@ -40,7 +41,7 @@ fn nodes(numbers: &[u16]) -> Vec<NodeId> {
 
 /// Starts a fault, waits until it takes effect, and ends it.
 async fn change(target: &mut ClusterTarget, fault: Fault, node: NodeId) -> String {
-    target.start(&fault, &[node]).await.expect("it starts");
+    start_fault(&target, &fault, &[node]).await.expect("it starts");
     let mut reason = String::new();
     let proved = async {
         loop {
@@ -149,7 +150,9 @@ async fn the_last_member_is_not_removed() {
         (shrink, "the cluster is already at its minimum of 1 member"),
         (replace, "n1 is the only member"),
     ] {
-        target.start(&fault, &nodes(&[1])).await.expect("it is asked for");
+        start_fault(&target, &fault, &nodes(&[1]))
+            .await
+            .expect("it is asked for");
         let refused = async {
             while target.effect(&fault, &nodes(&[1])).await != Effect::NotYet(why.to_owned()) {
                 tokio::time::sleep(Duration::from_millis(20)).await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use tribunal_history::{Fault, FaultKind, NodeId, Schedule, Select};
 use tribunal_nemesis::links::{Pair, pairs};
-use tribunal_nemesis::{Effect, FaultError, Plan, Target};
+use tribunal_nemesis::{Effect, FaultError, Permit, Plan, Target};
 
 use crate::nodes::Nodes;
 
@@ -46,7 +46,7 @@ impl Target for Faults {
         None
     }
 
-    async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+    async fn start(&mut self, fault: &Fault, nodes: &[NodeId], _: Permit) -> Result<(), FaultError> {
         match fault {
             Fault::Kill { .. } => self.nodes.kill(nodes),
             Fault::Pause { .. } => self.nodes.set_paused(nodes, true),

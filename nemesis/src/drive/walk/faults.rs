@@ -4,51 +4,27 @@
 //! restart lies between those two calls, while no majority is connected. Other faults never share a link in that way, and
 //! are proved right after their start, which takes too long here. So these faults are not among the driver's active steps.
 
-use tribunal_env::{AsyncRuntime as _, Env};
+use tribunal_env::Env;
 use tribunal_history::fault::FaultRole;
 use tribunal_history::{
     ClockEffect, Direction, DiskEffect, Fault, FaultKind, FolderEffect, LinkEffect, NemesisAction, NodeId, Select,
 };
 
 use super::Walker;
-use crate::drive::{TARGET_TIMEOUT, fault_timeout, timeout_message, with_timeout};
+use crate::handle::{FaultHandle, PlacedFault, StartError};
 use crate::schedule::millis;
-use crate::target::{Effect, FaultError, NemesisRecorder, Target};
+use crate::target::{Effect, Target};
 use crate::walk::Order;
 use crate::walk::plan::{Move, Until};
 
 /// The ways to cut a node off that stand in for one that is unavailable, the best first.
 const CUTS: [FaultKind; 2] = [FaultKind::Isolate, FaultKind::Pause];
 
-/// A fault that has started.
-pub(super) struct InnerFault {
-    step: u32,
-    pub fault: Fault,
-    pub nodes: Vec<NodeId>,
-    effect: Effect,
-    /// True if the other nodes have acknowledged a write meanwhile.
-    pub was_survived: bool,
+pub(super) fn is_one_way(cut: &FaultHandle) -> bool {
+    matches!(cut.fault(), Fault::Link { direction, .. } if *direction != Direction::Both)
 }
 
-impl InnerFault {
-    pub(crate) fn is_proved(&self) -> bool {
-        matches!(self.effect, Effect::Proved(_))
-    }
-
-    /// Returns the reason why there is no proof of its effect.
-    pub(crate) fn missing_proof(&self) -> Option<&str> {
-        match &self.effect {
-            Effect::NotYet(reason) => Some(reason),
-            Effect::Proved(_) => None,
-        }
-    }
-
-    pub(crate) fn is_one_way(&self) -> bool {
-        matches!(self.fault, Fault::Link { direction, .. } if direction != Direction::Both)
-    }
-}
-
-impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
+impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
     /// Cuts these nodes off in place of the last ones. If the exclusions forbid that, all nodes are connected.
     pub(super) async fn move_to(
         &mut self,
@@ -69,6 +45,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         }
 
         let previous = self.cut.take();
+        let has_survived = std::mem::take(&mut self.has_survived_cut);
         if let Some(mut cut) = cut {
             match &mut cut {
                 Fault::Link { direction, .. } if !self.replies.is_empty() => *direction = Direction::Outbound,
@@ -82,7 +59,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
             && self
                 .cut
                 .as_ref()
-                .is_some_and(|cut| cut.fault.kind() != FaultKind::Pause)
+                .is_some_and(|cut| cut.fault().kind() != FaultKind::Pause)
             && let Some(pause) = self.allowed_fault(FaultKind::Pause, &self.cut_off(), &[])
         {
             self.pause = self.start(pause, self.cut_off()).await;
@@ -97,7 +74,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
             self.stop(kill).await;
             self.order_and_wait(Order::AwaitRestart(node)).await;
         }
-        self.stop(previous).await;
+        self.stop_cut(previous, has_survived).await;
         self.stop_all(previous_replies).await;
         self.end_impairment().await;
         self.stop(previous_pause).await;
@@ -114,9 +91,11 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
 
     pub(super) async fn connect_all(&mut self) {
         self.end_impairment().await;
-        for inner in [self.cut.take(), self.pause.take()] {
-            self.stop(inner).await;
-        }
+        let cut = self.cut.take();
+        let has_survived = std::mem::take(&mut self.has_survived_cut);
+        self.stop_cut(cut, has_survived).await;
+        let pause = self.pause.take();
+        self.stop(pause).await;
         let replies = std::mem::take(&mut self.replies);
         self.stop_all(replies).await;
         let claimed = self.claimed.take();
@@ -164,11 +143,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     }
 
     pub(super) async fn check_effects(&mut self) {
-        let mut faults = [self.cut.take(), self.pause.take()];
-        for inner in faults.iter_mut().flatten() {
-            self.check_effect(inner).await;
+        for handle in [self.cut.clone(), self.pause.clone()].iter().flatten() {
+            self.check_effect(handle).await;
         }
-        [self.cut, self.pause] = faults;
     }
 
     /// Returns the members that no fault may cut off.
@@ -185,9 +162,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         &self,
         kind: FaultKind,
         nodes: &[NodeId],
-        beside: &[&Option<InnerFault>],
+        beside: &[&Option<FaultHandle>],
     ) -> Option<Fault> {
-        let target = &*self.driver.target;
+        let target = &self.driver.nemesis.target;
         let fault = self.fault_of_kind(kind, nodes)?;
         let may_hit = |node: &NodeId| target.may_hit(&fault, *node);
         if nodes.is_empty() || !target.abilities().contains(&kind) || !nodes.iter().all(may_hit) {
@@ -195,7 +172,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         }
 
         // A node that is leaving or joining may have no process.
-        let is_changing = |node| self.change.as_ref().is_some_and(|change| change.nodes.contains(node));
+        let is_changing = |node| self.change.as_ref().is_some_and(|change| change.nodes().contains(node));
         if !["partition", "link"].contains(&kind.group()) && nodes.iter().any(is_changing) {
             return None;
         }
@@ -208,8 +185,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
 
         let mut others = Vec::new();
         for other in beside.iter().copied().flatten() {
-            others.push((&other.fault, &other.nodes[..]));
-            others.extend(isolates(other.fault.kind()).then_some((&isolation, &other.nodes[..])));
+            others.push((other.fault(), other.nodes()));
+            others.extend(isolates(other.fault().kind()).then_some((&isolation, other.nodes())));
         }
         let context = crate::FaultContext::new(&self.members, self.leader, &others);
         let mut exclusions = target.exclusions(false).into_iter();
@@ -264,90 +241,73 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     }
 
     /// Returns `None` if the fault could not start.
-    pub(super) async fn start(&mut self, fault: Fault, nodes: Vec<NodeId>) -> Option<InnerFault> {
+    pub(super) async fn start(&mut self, fault: Fault, nodes: Vec<NodeId>) -> Option<FaultHandle> {
         self.driver.inner_steps += 1;
-        let inner = InnerFault {
-            step: FaultRole::WalkMove.step(self.driver.inner_steps),
-            fault,
-            nodes,
-            effect: Effect::NotYet(String::new()),
-            was_survived: false,
-        };
-
-        self.record(&inner, NemesisAction::Start, "");
-        let limit = fault_timeout(&*self.driver.target);
-        let started = self.driver.target.start(&inner.fault, &inner.nodes);
-        if let Err(FaultError(reason)) = with_timeout::<E, _>(limit, "starting the fault", started).await {
-            self.record(&inner, NemesisAction::Error, &reason);
-            self.undo(&inner).await;
-            return None;
-        }
-        Some(inner)
-    }
-
-    pub(super) async fn stop_all(&mut self, faults: Vec<InnerFault>) {
-        for inner in faults {
-            self.stop(Some(inner)).await;
+        let step = FaultRole::WalkMove.step(self.driver.inner_steps);
+        match self
+            .driver
+            .nemesis
+            .start(PlacedFault::new(fault, nodes).in_step(step))
+            .await
+        {
+            Ok(handle) => Some(handle),
+            Err(StartError { handle, .. }) => {
+                self.undo(&handle).await;
+                None
+            }
         }
     }
 
-    pub(super) async fn stop(&mut self, inner: Option<InnerFault>) {
-        let Some(mut inner) = inner else { return };
-        self.check_effect(&mut inner).await;
-        match &inner.effect {
-            Effect::NotYet(reason) => self.record(&inner, NemesisAction::NoEffect, reason),
-            Effect::Proved(_) if inner.was_survived => self.link.result().dispensable.extend(&inner.nodes),
-            Effect::Proved(_) => {}
+    pub(super) async fn stop_all(&mut self, handles: Vec<FaultHandle>) {
+        for handle in handles {
+            self.stop(Some(handle)).await;
         }
-        self.undo(&inner).await;
     }
 
-    async fn undo(&mut self, inner: &InnerFault) {
-        let limit = fault_timeout(&*self.driver.target);
-        let stopped = self.driver.target.stop(&inner.fault, &inner.nodes);
-        if let Err(error) = with_timeout::<E, _>(limit, "stopping the fault", stopped).await {
-            self.record(inner, NemesisAction::Error, &error.0);
+    pub(super) async fn stop(&mut self, handle: Option<FaultHandle>) {
+        let Some(handle) = handle else { return };
+        self.check_effect(&handle).await;
+        self.undo(&handle).await;
+    }
+
+    /// Ends a cut. If the other nodes have served meanwhile, the cluster has shown that it can do without its nodes.
+    async fn stop_cut(&mut self, cut: Option<FaultHandle>, has_survived: bool) {
+        self.stop(cut.clone()).await;
+        if let Some(cut) = cut.filter(|cut| has_survived && cut.is_proved()) {
+            self.link.result().dispensable.extend(cut.nodes());
+        }
+    }
+
+    async fn undo(&mut self, handle: &FaultHandle) {
+        if let Err(error) = self.driver.nemesis.undo(handle).await {
             self.error.get_or_insert(error);
         }
-        self.record(inner, NemesisAction::Stop, "");
     }
 
     /// Looks for proof once, unless the fault has some. The first cut that is proved also proves the walk.
-    pub(super) async fn check_effect(&mut self, inner: &mut InnerFault) {
-        if inner.is_proved() {
+    pub(super) async fn check_effect(&mut self, handle: &FaultHandle) {
+        if handle.is_proved() {
             return;
         }
-        let effect = E::Runtime::timeout(TARGET_TIMEOUT, self.driver.target.effect(&inner.fault, &inner.nodes)).await;
-        inner.effect = effect.unwrap_or_else(|_| Effect::NotYet(timeout_message("looking for proof", TARGET_TIMEOUT)));
+        let effect = self.driver.nemesis.look_for_proof(handle).await;
 
-        let kind = inner.fault.kind();
-        let decides_walk = match kind {
-            _ if matches!(inner.fault, Fault::DirectedLink { .. }) => false,
+        let decides_walk = match handle.fault().kind() {
+            _ if matches!(handle.fault(), Fault::DirectedLink { .. }) => false,
             FaultKind::Isolate | FaultKind::LinkHold => {
                 !std::mem::replace(&mut self.has_cut_network, true) || self.proof.is_err()
             }
             FaultKind::Pause => !self.has_cut_network && self.proof.is_err(),
             _ => false,
         };
-        match &inner.effect {
+        match effect {
+            _ if !decides_walk => {}
             Effect::Proved(proof) => {
-                self.record(inner, NemesisAction::Effective, proof);
-                if decides_walk && self.has_cut_network {
-                    self.driver
-                        .record_nemesis_event(self.number, NemesisAction::Effective, &[], proof);
+                if self.has_cut_network {
+                    self.driver.record_step(self.number, NemesisAction::Effective, &proof);
                 }
-                if decides_walk {
-                    self.proof = Ok(proof.clone());
-                }
+                self.proof = Ok(proof);
             }
-            Effect::NotYet(reason) if decides_walk => self.proof = Err(Some(reason.clone())),
-            Effect::NotYet(_) => {}
+            Effect::NotYet(reason) => self.proof = Err(Some(reason)),
         }
-    }
-
-    fn record(&self, inner: &InnerFault, action: NemesisAction, detail: &str) {
-        self.driver
-            .recorder
-            .nemesis(inner.step, action, &inner.fault, &inner.nodes, detail);
     }
 }

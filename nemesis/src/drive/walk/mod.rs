@@ -7,14 +7,15 @@ mod single_links;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tribunal_env::{AsyncRuntime as _, Env};
+use tribunal_env::Env;
 use tribunal_history::fault::Injected;
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId};
 
-use self::faults::InnerFault;
 use super::{Driver, StepEnd};
 use crate::footprint::Footprint;
-use crate::target::{FaultError, NemesisRecorder, Target};
+use crate::handle::FaultHandle;
+use crate::target::{FaultError, Target};
+use crate::wait::Watch;
 use crate::walk::plan::{Connect, Move, Repertoire, Round, SHORT_RUSH, Until, WalkPlan};
 use crate::walk::{Load, NODES_MIN, Order, WalkLink, is_walk};
 
@@ -45,15 +46,15 @@ const REMEMBERED_MOVES_MAX: usize = 20_000;
 /// The number of rounds after which the followers must catch up, unless every round ends with all nodes connected anyway.
 const ROUNDS_PER_CATCH_UP: u32 = 2;
 
-impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
+impl<E: Env, T: Target> Driver<'_, '_, E, T> {
     /// Performs the step that stands for a walk, and the maintenance that is scheduled within it. Returns the next step.
     pub(super) async fn walk(&mut self, number: u32, link: &WalkLink<'_>) -> u32 {
         // Only the walk may disable nodes now, or it could not require anything of a majority.
         self.notify_triggers(|triggers| triggers.close());
         self.finish_active_steps().await;
-        let healed = self.heal().await;
+        let healed = self.nemesis.heal().await;
 
-        let mut members = self.target.nodes();
+        let mut members = self.nemesis.target.nodes();
         let replicas = Vec::from_iter(
             members
                 .iter()
@@ -65,7 +66,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             members = replicas;
         }
 
-        self.record_nemesis_event(number, NemesisAction::Start, &[], "");
+        self.record_step(number, NemesisAction::Start, "");
         let planned_end = self.planned_interval(number).1.min(self.end);
 
         // On a slow store or a busy machine, the walk takes longer rather than leave out some kinds of moves.
@@ -85,6 +86,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             next_step: number + 1,
             members,
             cut: None,
+            has_survived_cut: false,
             pause: None,
             impairment: None,
             replies: Vec::new(),
@@ -120,17 +122,17 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             (None, Ok(proof)) => (StepEnd::Effective, Some(NemesisAction::Effective), proof),
         };
         if let Some(action) = action {
-            self.record_nemesis_event(number, action, &[], &detail);
+            self.record_step(number, action, &detail);
         }
-        self.record_nemesis_event(number, NemesisAction::Stop, &[], "");
+        self.record_step(number, NemesisAction::Stop, "");
         self.set_outcome(number, Vec::new(), end, detail);
         self.delay_schedule(self.now().saturating_sub(planned_end));
         next_step
     }
 }
 
-struct Walker<'w, 'a, 't, E, T, R> {
-    driver: &'w mut Driver<'a, 't, E, T, R>,
+struct Walker<'w, 'a, 't, E, T> {
+    driver: &'w mut Driver<'a, 't, E, T>,
     link: &'w WalkLink<'w>,
     /// The step of the walk, and the first one after it that has not started.
     number: u32,
@@ -140,14 +142,16 @@ struct Walker<'w, 'a, 't, E, T, R> {
     deadline: Duration,
     failover_bound: Option<Duration>,
     members: Vec<NodeId>,
-    cut: Option<InnerFault>,
-    pause: Option<InnerFault>,
-    impairment: Option<InnerFault>,
+    cut: Option<FaultHandle>,
+    /// True if the other nodes have acknowledged a write during `cut`.
+    has_survived_cut: bool,
+    pause: Option<FaultHandle>,
+    impairment: Option<FaultHandle>,
     /// The holds on the links to the nodes that a staggered move has cut off.
-    replies: Vec<InnerFault>,
-    claimed: Option<InnerFault>,
+    replies: Vec<FaultHandle>,
+    claimed: Option<FaultHandle>,
     /// A member change that is not known to be complete. Until it is, no set of nodes is certain to be a majority.
-    change: Option<InnerFault>,
+    change: Option<FaultHandle>,
     /// The only node that may lose its data, since the walk cannot always see whether it has recovered it.
     wiped: Option<NodeId>,
     /// The connected node that was last seen to lead.
@@ -165,7 +169,7 @@ struct Walker<'w, 'a, 't, E, T, R> {
     error: Option<FaultError>,
 }
 
-impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
+impl<'w, E: Env, T: Target> Walker<'w, '_, '_, E, T> {
     async fn run(&mut self) {
         let earlier = self.driver.steps[..self.number as usize].iter();
         let label = earlier.filter(|step| is_walk(&step.fault)).count() as u64;
@@ -180,7 +184,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
             self.repertoire(),
         );
         let mut rounds = 0;
-        let mut outdated = self.driver.target.nodes();
+        let mut outdated = self.driver.nemesis.target.nodes();
         outdated.retain(|_| self.link.rules.upgrades);
         // Each mix of versions gets a round, even if that takes longer than the time limit.
         while !self.is_over() || !outdated.is_empty() && !self.is_stopped() {
@@ -222,7 +226,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         };
         Repertoire {
             changes_members: rules.may_operate && is_possible(FaultKind::MemberReplace),
-            can_resize: !self.driver.target.spares().is_empty() || self.members.len() > NODES_MIN.into(),
+            can_resize: !self.driver.nemesis.target.spares().is_empty() || self.members.len() > NODES_MIN.into(),
             hands_over: rules.may_operate && is_possible(FaultKind::TransferLeader),
             wipes: rules.may_wipe && is_possible(FaultKind::WipedFolder),
             claimed: rules
@@ -357,7 +361,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         self.end_impairment().await;
 
         // A node that can still send may keep deposing the leader.
-        let is_one_way = self.cut.as_ref().is_some_and(InnerFault::is_one_way);
+        let is_one_way = self.cut.as_ref().is_some_and(faults::is_one_way);
         if self.cut_off().len() * 2 >= self.members.len() || is_one_way || self.claimed.is_some() {
             self.connect_all().await;
         }
@@ -395,7 +399,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         if !has_served && self.failover_bound.is_some() && !self.is_stopped() {
             // A leader that was not really cut off keeps serving, and gives the others no reason to take over.
             self.check_effects().await;
-            if self.cut.as_ref().is_none_or(InnerFault::is_proved) || !self.link.store.has_acknowledged(began, &[]) {
+            if self.cut.as_ref().is_none_or(FaultHandle::is_proved) || !self.link.store.has_acknowledged(began, &[]) {
                 self.link.result().outage = Some((self.cut_off(), began));
             }
         }
@@ -409,9 +413,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         let has_served = self
             .wait(within, |link| link.store.has_acknowledged(since, &cut_off))
             .await;
-        if let Some(cut) = &mut self.cut {
-            cut.was_survived |= has_served;
-        }
+        self.has_survived_cut |= has_served && self.cut.is_some();
         has_served
     }
 
@@ -457,7 +459,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         let fault = &driver.step(self.next_step).fault;
         let is_maintenance = match fault.injected() {
             Injected::BuiltIn(fault) => fault.kind().group() == "maintenance",
-            Injected::Named(_) => driver.target.footprint(fault, &self.members) == Footprint::default(),
+            Injected::Named(_) => driver.nemesis.target.footprint(fault, &self.members) == Footprint::default(),
             _ => false,
         };
         if is_maintenance && driver.active.is_empty() {
@@ -468,7 +470,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
 
     /// Says why the walk has cut no node off.
     fn describe_obstacle(&self) -> String {
-        let has_exclusions = !self.driver.target.exclusions(false).is_empty();
+        let has_exclusions = !self.driver.nemesis.target.exclusions(false).is_empty();
         let written = &self.link.rules.moves;
         let reason = match self.moves {
             _ if self.link.result().outage.is_some() => {
@@ -504,14 +506,20 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
 
     /// Returns true if `is_done` holds before the time is over or the walk is stopped.
     async fn wait(&mut self, within: Duration, is_done: impl Fn(&WalkLink<'_>) -> bool) -> bool {
-        let until = self.now().saturating_add(within);
-        while self.now() < until && !self.is_stopped() {
-            E::Runtime::sleep(POLL_INTERVAL).await;
-            if is_done(self.link) {
-                return true;
-            }
-        }
-        false
+        // The clients share this task, so they get a turn before the first look.
+        let mut has_slept = false;
+        let is_met = || std::mem::replace(&mut has_slept, true) && is_done(self.link);
+        self.watch().until(within, is_met).await.is_met()
+    }
+
+    /// Returns a watch that ends with the walk. No fault is undone during a wait, so the error stays as it is.
+    fn watch(&self) -> Watch<'w, E> {
+        let stop = self.driver.stop;
+        let link = self.link;
+        let has_failed = self.error.is_some();
+        Watch::new(self.driver.env, POLL_INTERVAL, move || {
+            stop.load(Ordering::Relaxed) || has_failed || link.has_found_violation()
+        })
     }
 
     /// Returns a multiple of the failover time. That is the lower quartile, since returning nodes often force a second election.
@@ -523,7 +531,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     }
 
     fn cut_off(&self) -> Vec<NodeId> {
-        self.cut.as_ref().map(|cut| cut.nodes.clone()).unwrap_or_default()
+        self.cut.as_ref().map(|cut| cut.nodes().to_vec()).unwrap_or_default()
     }
 
     fn walk_fault(&self) -> &Fault {

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tribunal_env::Env;
 use tribunal_history::{Fault, FaultKind, NodeId};
 
-use super::faults::InnerFault;
 use super::{PATIENCE, Walker};
-use crate::target::{FaultError, NemesisRecorder, Target};
+use crate::handle::FaultHandle;
+use crate::target::{Effect, FaultError, Target};
 use crate::walk::plan::{Connect, Operation, WalkPlan};
 use crate::walk::{Load, NODES_MIN, Order};
 
@@ -20,7 +20,7 @@ const PROOF_INTERVAL: Duration = Duration::from_millis(10);
 /// The wait for a node that starts with an empty disk, or migrates its data.
 const START_WITHIN: Duration = Duration::from_secs(60);
 
-impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
+impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
     pub(super) async fn operate(&mut self, plan: &mut WalkPlan, operation: Operation) {
         self.operate_on(plan, operation, None).await;
     }
@@ -43,8 +43,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         self.set_load(Load::Mixed);
         let started = self.start(fault, vec![node]).await;
         match (operation, started) {
-            (Operation::HandOver, Some(mut request)) => {
-                self.await_proof(&mut request, self.scaled(PATIENCE)).await;
+            (Operation::HandOver, Some(request)) => {
+                self.await_proof(&request, self.scaled(PATIENCE)).await;
                 self.stop(Some(request)).await;
             }
             (Operation::Wipe, Some(wipe)) => {
@@ -93,21 +93,24 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
 
     /// Waits on a connected cluster until the member change is complete, and goes on with the new members.
     pub(super) async fn complete_change(&mut self, plan: &mut WalkPlan) {
-        let Some(mut change) = self.change.take() else { return };
+        let Some(change) = self.change.take() else { return };
         plan.advance(Connect::All, None);
         self.connect_all().await;
         self.set_load(Load::Mixed);
 
-        let within = self.driver.target.settles_within();
-        self.await_proof(&mut change, within).await;
-        let (kind, node) = (change.fault.kind(), change.nodes[0]);
-        if let Some(reason) = change.missing_proof().filter(|_| !self.is_stopped()) {
+        let within = self.driver.nemesis.target.settles_within();
+        self.await_proof(&change, within).await;
+        let kind = change.fault().kind();
+        let node = change.nodes()[0];
+        if let Effect::NotYet(reason) = change.effect()
+            && !self.is_stopped()
+        {
             let message = format!("{kind} of {node} did not complete within {within:?}: {reason}");
             self.error = Some(FaultError(message));
         }
         self.stop(Some(change)).await;
 
-        self.members = self.driver.target.nodes();
+        self.members = self.driver.nemesis.target.nodes();
         plan.set_members(self.members.clone());
         if self.members.contains(&node) {
             self.await_new_member(node).await;
@@ -129,7 +132,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     }
 
     fn choose_operation(&self, plan: &mut WalkPlan, operation: Operation) -> Option<(Fault, NodeId)> {
-        let spares = self.driver.target.spares();
+        let spares = self.driver.nemesis.target.spares();
         let mut members = plan.targets(self.leader);
         let (operation, nodes) = match operation {
             Operation::Join if !spares.is_empty() => (operation, spares),
@@ -162,11 +165,14 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         }
     }
 
-    async fn await_proof(&mut self, inner: &mut InnerFault, within: Duration) {
-        let until = self.now() + within;
-        while !inner.is_proved() && self.now() < until && !self.is_stopped() {
-            self.wait(PROOF_INTERVAL, |_| false).await;
-            self.check_effect(inner).await;
-        }
+    async fn await_proof(&mut self, handle: &FaultHandle, within: Duration) {
+        // The store has only just received the request. Whether it has ended in time is left in the handle.
+        self.watch().pause(PROOF_INTERVAL).await;
+        let watch = self.watch().every(PROOF_INTERVAL);
+        let _ = self
+            .driver
+            .nemesis
+            .prove(handle, &watch, within.saturating_sub(PROOF_INTERVAL))
+            .await;
     }
 }

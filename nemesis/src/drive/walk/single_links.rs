@@ -4,16 +4,16 @@ use tribunal_env::Env;
 use tribunal_history::{Fault, FaultKind, LinkEffect, NodeId, Select};
 
 use super::Walker;
-use super::faults::InnerFault;
+use crate::handle::FaultHandle;
 use crate::links::{CUT, Pair};
-use crate::target::{NemesisRecorder, Target};
+use crate::target::Target;
 use crate::walk::Load;
 use crate::walk::plan::WalkPlan;
 
 /// The time for which requests still arrive while their replies are held. That is usually a heartbeat or two.
 const REPLIES_FIRST: f64 = 0.3;
 
-impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
+impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
     /// Holds all that the members send to the nodes that are about to be cut off, each link on its own.
     pub(super) async fn hold_replies(&mut self, cut_off: &[NodeId]) {
         let senders = self.members.iter().filter(|node| !cut_off.contains(node));
@@ -37,7 +37,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         let leader = self.leader;
         let released = self
             .replies
-            .extract_if(.., |hold| Some(hold.nodes[0]) != leader)
+            .extract_if(.., |hold| Some(hold.nodes()[0]) != leader)
             .collect();
         self.stop_all(released).await;
     }
@@ -53,7 +53,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         self.set_load(Load::Rush(node));
         let until = self.now() + self.scaled(failovers);
         let mut next_start = self.now();
-        let mut active = Vec::<(_, InnerFault)>::new();
+        let mut active = Vec::<(_, FaultHandle)>::new();
         while self.now() < until && !self.is_stopped() {
             let now = self.now();
             let ended = active.extract_if(.., |(end, _)| *end <= now);
@@ -64,7 +64,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
                 next_start = now + self.scaled(flick.gap);
                 if active
                     .iter()
-                    .all(|(_, other)| other.nodes != [flick.link.0, flick.link.1])
+                    .all(|(_, other)| other.nodes() != [flick.link.0, flick.link.1])
                 {
                     let effect = if flick.holds { LinkEffect::Hold } else { CUT };
                     let started = self.start_on_link(flick.link, effect).await;
@@ -77,7 +77,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
             .await;
     }
 
-    async fn start_on_link(&mut self, (from, to): Pair, effect: LinkEffect) -> Option<InnerFault> {
+    async fn start_on_link(&mut self, (from, to): Pair, effect: LinkEffect) -> Option<FaultHandle> {
         // The history names both ends, so neither may be excluded.
         for node in [from, to] {
             self.allowed_fault(FaultKind::LinkHold, &[node], &[])?;

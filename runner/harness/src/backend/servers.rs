@@ -10,7 +10,7 @@ use futures_util::future::LocalBoxFuture;
 use itertools::Itertools as _;
 use tribunal_clients::{Api, BuiltInClient, Endpoint, Options, Url};
 use tribunal_history::{Fault, FaultKind, NodeId};
-use tribunal_nemesis::{Effect, FaultError, Target};
+use tribunal_nemesis::{Effect, FaultError, Permit, Target};
 use tribunal_workload::FaultyClient;
 use tribunal_world::{TaskLost, World};
 use tribunal_world_process::{Harness, MessageClient, ToolEnv};
@@ -228,7 +228,7 @@ impl Target for NoFaultsTarget {
         None
     }
 
-    async fn start(&mut self, _: &Fault, _: &[NodeId]) -> Result<(), FaultError> {
+    async fn start(&mut self, _: &Fault, _: &[NodeId], _: Permit) -> Result<(), FaultError> {
         Err(FaultError(NO_FAULTS.to_owned()))
     }
 

@@ -11,7 +11,7 @@ use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_history::{Fault as Scheduled, FaultKind, NodeId, Select, Step};
 use tribunal_nemesis::triggers::Triggers;
-use tribunal_nemesis::{Effect, Exclusion, FaultError, Footprint, Retarget, Target, fault_name};
+use tribunal_nemesis::{Effect, Exclusion, FaultError, Footprint, Permit, Retarget, Target, fault_name};
 use tribunal_world_process::{Harness, ToolRuntime};
 
 use crate::config::fault::injection::{FaultAction, Injection};
@@ -209,7 +209,7 @@ impl<T: Target> Target for RegistryTarget<T> {
         footprints.fold(Footprint::default(), Footprint::and)
     }
 
-    async fn start(&mut self, scheduled: &Scheduled, targets: &[NodeId]) -> Result<(), FaultError> {
+    async fn start(&mut self, scheduled: &Scheduled, targets: &[NodeId], permit: Permit) -> Result<(), FaultError> {
         let fault = self.find_registered_fault(scheduled)?;
         let index = self.active.len();
         let actions = Injection::collect_actions(&*fault, scheduled, &self.world.nodes(), targets);
@@ -230,7 +230,7 @@ impl<T: Target> Target for RegistryTarget<T> {
             // Recorded before it begins, so that it is undone even if only a part of it succeeded.
             self.active[index].actions.push((action.clone(), None));
             match action {
-                FaultAction::Apply(primitive, nodes) => self.world.start(&primitive, &nodes).await?,
+                FaultAction::Apply(primitive, nodes) => self.world.start(&primitive, &nodes, permit).await?,
                 FaultAction::Start(id) => {
                     let started = self.call_fault_method(&fault, id, |fault, node| fault.start(node));
                     self.active[index].actions[number].1 = Some(started.await?);

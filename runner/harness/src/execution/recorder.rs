@@ -31,7 +31,7 @@ use crate::support::nanos;
 use crate::support::threads::lock;
 use tribunal_history::status::{Status, StatusSample};
 
-/// The first number for faults that the nemesis does not inject, far above those that it uses.
+/// The first number for faults outside the schedule, far above its steps.
 const UNSCHEDULED_STEP_MIN: u32 = 1_000_000_000;
 
 /// Records the history of a run. Clones write to the same history.
@@ -282,13 +282,6 @@ impl Recorder {
         self.lock().active_faults.values().copied().collect()
     }
 
-    /// Returns a new step number for a fault that the nemesis does not inject.
-    pub(crate) fn next_unscheduled_step_number(&self) -> u32 {
-        let mut state = self.lock();
-        state.unscheduled_steps += 1;
-        UNSCHEDULED_STEP_MIN + state.unscheduled_steps
-    }
-
     /// Returns true if a node has been started and is not ready yet.
     pub(crate) fn has_starting_node(&self) -> bool {
         !self.lock().starting.is_empty()
@@ -340,12 +333,12 @@ impl Recorder {
         })
     }
 
-    fn record_event(&self, event: impl FnOnce(Seq, u64, &mut Counts) -> Event) {
+    fn record_event(&self, event: impl FnOnce(Seq, u64, &mut Counts) -> Event) -> Seq {
         let mut state = self.lock();
-        if state.closed {
-            return;
-        }
         let seq = Seq(state.count);
+        if state.closed {
+            return seq;
+        }
         state.count += 1;
         let time_ns = nanos(self.elapsed());
         let event = event(seq, time_ns, &mut state.counts);
@@ -354,6 +347,7 @@ impl Recorder {
             state.invocation_count += 1;
         }
         state.events.push(event);
+        seq
     }
 
     fn lock(&self) -> MutexGuard<'_, RecordingState> {
@@ -363,7 +357,7 @@ impl Recorder {
 }
 
 impl WorkloadRecorder for Recorder {
-    fn invoked(&self, process: ProcessId, node: NodeId, function: &str, input: &Value) {
+    fn invoked(&self, process: ProcessId, node: NodeId, function: &str, input: &Value) -> Seq {
         self.record_event(|seq, time_ns, _| {
             Event::Invoke(Invocation {
                 seq,
@@ -373,7 +367,7 @@ impl WorkloadRecorder for Recorder {
                 function: function.to_owned(),
                 input: input.clone(),
             })
-        });
+        })
     }
 
     fn completed(&self, process: ProcessId, completion: &Completion) {
@@ -463,6 +457,15 @@ impl NemesisRecorder for Recorder {
                 detail,
             })
         });
+    }
+
+    fn new_step(&self, role: FaultRole) -> u32 {
+        let mut state = self.lock();
+        state.unscheduled_steps += 1;
+        match role {
+            FaultRole::Whole => UNSCHEDULED_STEP_MIN + state.unscheduled_steps,
+            role => role.step(state.unscheduled_steps),
+        }
     }
 }
 

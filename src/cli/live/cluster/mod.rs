@@ -179,23 +179,14 @@ fn run_until_interrupted(args: ClusterArgs, system: System, kinds: BTreeSet<Faul
 
 /// Injects faults until `stop` is set.
 async fn inject_faults(
-    mut target: ClusterTarget,
+    target: ClusterTarget,
     plan: &tribunal_nemesis::Plan,
     printer: &FaultPrinter,
     stop: &AtomicBool,
 ) {
     let schedule = tribunal_nemesis::draw(plan, &[]);
-    let env = ToolEnv::new(plan.seed);
-    tribunal_nemesis::drive(
-        &env,
-        &mut target,
-        printer,
-        (&schedule, None),
-        None,
-        plan.time_limit,
-        stop,
-    )
-    .await;
+    let mut nemesis = tribunal_nemesis::Nemesis::new(ToolEnv::new(plan.seed), target, printer.clone());
+    tribunal_nemesis::drive(&mut nemesis, (&schedule, None), None, plan.time_limit, stop).await;
 }
 
 /// Prints the actions of the nemesis.

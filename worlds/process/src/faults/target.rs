@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tribunal_history::{DiskEffect, Fault, FaultKind, NodeId};
-use tribunal_nemesis::{Effect, FaultError, Target, fault_name};
+use tribunal_nemesis::{Effect, FaultError, Permit, Target, fault_name};
 
 use super::admin::AdminRequests;
 use super::clocks::ClockFaults;
@@ -233,7 +233,7 @@ impl Target for ClusterTarget {
         self.supervisor.lock().restarted
     }
 
-    async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+    async fn start(&mut self, fault: &Fault, nodes: &[NodeId], _: Permit) -> Result<(), FaultError> {
         let supervisor = &self.supervisor;
         let faults = &self.faults;
         supervisor

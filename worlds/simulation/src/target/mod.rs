@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use tribunal_history::{ClockEffect, Fault, FaultKind, Moment, NodeId};
 use tribunal_nemesis::links::{Pair, pairs};
-use tribunal_nemesis::{Effect, FaultError, Target};
+use tribunal_nemesis::{Effect, FaultError, Permit, Target};
 use tribunal_simulation::{Crash, DiskCounters, DiskSettings, Host, LinkCounters, World as Simulator};
 
 use super::audit::Audit;
@@ -285,7 +285,7 @@ impl Target for SimTarget {
         self.lifecycles.leader()
     }
 
-    async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+    async fn start(&mut self, fault: &Fault, nodes: &[NodeId], _: Permit) -> Result<(), FaultError> {
         if may_lose_durable_data(fault) && !self.can_tolerate_data_loss(nodes) {
             let why = format!(
                 "skipped on {}, because a quorum could have lost data",

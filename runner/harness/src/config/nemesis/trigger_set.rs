@@ -1,11 +1,16 @@
 //! The triggers of a run.
 
-use tribunal_history::{Fault, Select, Step};
+use tribunal_history::{Direction, Fault, Select, Step};
 
 use super::trigger::{Event, Trigger, TriggerKind};
 
 /// A kill whose nodes are chosen later.
 pub const KILL: Fault = Fault::Kill { select: Select::All };
+pub const PAUSE: Fault = Fault::Pause { select: Select::All };
+pub const ISOLATE: Fault = Fault::Isolate {
+    select: Select::All,
+    direction: Direction::Both,
+};
 
 /// The triggers of a test.
 #[derive(Clone, Debug, Default)]

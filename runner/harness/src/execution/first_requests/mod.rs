@@ -18,8 +18,7 @@ use tribunal_history::{Cause, CauseCode, Value};
 use tribunal_workload::classify::{Access, classify};
 use tribunal_workload::definition::Protocol;
 use tribunal_workload::definition::ReadResult;
-use tribunal_workload::drive::perform_unrecorded;
-use tribunal_workload::{Client, Completion, Generator, Op, Recorder, Worker};
+use tribunal_workload::{Client, Completion, Op, Recorder, Worker};
 use tribunal_world_process::Cluster;
 
 pub use self::error::SetupError;
@@ -85,8 +84,8 @@ impl PendingRequest {
 /// The first requests while they are sent.
 struct Trial<'a, 'w, E, C, R> {
     settings: &'a FirstRequests<'a>,
-    workers: Vec<Worker<'w, E, C, R>>,
-    generator: &'a mut dyn Generator,
+    /// The generator of the first one makes the operations of all.
+    workers: Vec<&'w mut Worker<E, C, R>>,
     missing_key: String,
     written_key: String,
     pending: Vec<PendingRequest>,
@@ -125,15 +124,15 @@ impl<'a> FirstRequests<'a> {
     /// values. A stop or a node's crash ends this early, and is left to the caller to report.
     pub async fn send<'w, E: Env, C: Client, R: Recorder>(
         &self,
-        clients: impl IntoIterator<Item = (Worker<'w, E, C, R>, &'w mut dyn Generator)>,
+        clients: impl IntoIterator<Item = &'w mut Worker<E, C, R>>,
     ) -> Result<Vec<String>, SetupError> {
-        let (mut workers, generators): (Vec<_>, Vec<_>) = clients.into_iter().unzip();
-        let Some(generator) = generators.into_iter().next() else {
+        let mut workers = Vec::from_iter(clients);
+        if workers.is_empty() {
             return Ok(Vec::new());
-        };
-        for worker in &mut workers {
-            worker.process = worker.recorder.new_process();
         }
+
+        // They get processes of their own, so that the workload still begins with those of its clients.
+        let processes = Vec::from_iter(workers.iter_mut().map(|worker| worker.process.take()));
 
         let mut pending = Vec::new();
         for step in [Step::ReadMissing, Step::Write, Step::ReadWritten] {
@@ -141,25 +140,30 @@ impl<'a> FirstRequests<'a> {
         }
 
         // The first key is the most contended one, where indeterminate writes would slow the checker down.
-        let keys = generator.keys();
+        let keys = workers[0].generator.keys();
         let mut trial = Trial {
             settings: self,
             workers,
-            generator,
             missing_key: keys.first().cloned().unwrap_or_default(),
             written_key: keys.last().cloned().unwrap_or_default(),
             pending,
             examiner: ResponseExaminer::new(self),
         };
         trial.run().await?;
-        Ok(trial.generator.touched(&trial.generator.read(&trial.written_key)))
+
+        for (worker, process) in trial.workers.iter_mut().zip(processes) {
+            worker.process = process;
+        }
+        let generator = &trial.workers[0].generator;
+        Ok(generator.touched(&generator.read(&trial.written_key)))
     }
 }
 
 impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
     async fn run(&mut self) -> Result<(), SetupError> {
         let settings = self.settings;
-        let clock = self.workers[0].env.clock();
+        let env = self.workers[0].env.clone();
+        let clock = env.clock();
         let began = clock.monotonic();
         let mut has_notified = false;
         let mut unusable_rounds = 0;
@@ -298,21 +302,21 @@ impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
         }
 
         let op = match step {
-            Step::ReadMissing => self.generator.read(&self.missing_key),
+            Step::ReadMissing => self.workers[0].generator.read(&self.missing_key),
             Step::Write => self.next_write(),
-            Step::ReadWritten => self.generator.read(&self.written_key),
+            Step::ReadWritten => self.workers[0].generator.read(&self.written_key),
         };
         let completion = self.perform(step, index, &op).await?;
 
         // A queue's consumer must acknowledge what it has received. The generator learns nothing else, so that the workload
         // does not depend on these requests.
         if op.function == "receive" && matches!(&completion, Completion::Ok(reply) if !reply.output.is_null()) {
-            self.generator.observe(&op, &completion);
-            let ack = self.generator.read(&self.written_key);
+            self.workers[0].generator.observe(&op, &completion);
+            let ack = self.workers[0].generator.read(&self.written_key);
 
             // A value without an acknowledgment is delivered again, and an `ack` that never succeeds is a gap in the coverage.
             let _ = self.perform(step, index, &ack).await;
-            self.generator.observe(&ack, &completion);
+            self.workers[0].generator.observe(&ack, &completion);
         }
         Ok(())
     }
@@ -320,7 +324,7 @@ impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
     /// Skips the small values of a declared client, which a rule that selects a version or a count could return by chance.
     fn next_write(&mut self) -> Op {
         loop {
-            let op = self.generator.write(&self.written_key);
+            let op = self.workers[0].generator.write(&self.written_key);
             let is_small = op
                 .input
                 .get("value")
@@ -336,31 +340,23 @@ impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
     async fn perform(&mut self, step: Step, index: usize, op: &Op) -> Result<Completion, Box<FailedRequest>> {
         let worker = &mut self.workers[index];
         let node = worker.client.node();
-        worker.recorder.invoked(worker.process, node, op.function, &op.input);
-        let borrowed = Worker {
-            client: &mut *worker.client,
-            ..*worker
+        let mut failure = None;
+        let examine = |client: &C, completion: &mut Completion| {
+            let request = SentRequest::new(step, node, op, client.last_exchange().unwrap_or_default());
+            failure = self.examiner.examine(request, op, completion);
+            if let (Some(_), Completion::Ok(reply)) = (&failure, &completion) {
+                let cause = Cause {
+                    code: CauseCode::BadReply,
+                    text: format!("a first request returned {}", tribunal_reports::brief(&reply.output)),
+                };
+                // A dequeue may have taken a value, unless none has been written.
+                *completion = match op.access {
+                    Access::Write if step == Step::ReadWritten => Completion::Info(cause),
+                    Access::Read | Access::Write => Completion::Fail(cause),
+                };
+            }
         };
-        let mut completion = perform_unrecorded(borrowed, self.generator, op).await;
-
-        let request = SentRequest::new(step, node, op, worker.client.last_exchange().unwrap_or_default());
-        let failure = self.examiner.examine(request, op, &completion);
-        if let (Some(_), Completion::Ok(reply)) = (&failure, &completion) {
-            let cause = Cause {
-                code: CauseCode::BadReply,
-                text: format!("a first request returned {}", tribunal_reports::brief(&reply.output)),
-            };
-            // A dequeue may have taken a value, unless none has been written.
-            completion = match op.access {
-                Access::Write if step == Step::ReadWritten => Completion::Info(cause),
-                Access::Read | Access::Write => Completion::Fail(cause),
-            };
-        }
-
-        worker.recorder.completed(worker.process, &completion);
-        if let Completion::Info(_) = completion {
-            worker.process = worker.recorder.new_process();
-        }
-        failure.map_or(Ok(completion), |failure| Err(Box::new(failure)))
+        let performed = worker.perform_and_examine(op, examine).await;
+        failure.map_or(Ok(performed.completion), |failure| Err(Box::new(failure)))
     }
 }

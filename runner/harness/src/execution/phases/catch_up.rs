@@ -6,17 +6,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tribunal_env::{AsyncRuntime as _, Env};
 use tribunal_history::NodeId;
 use tribunal_history::status::StatusSample;
-use tribunal_workload::Recorder as _;
+use tribunal_workload::Client as _;
 use tribunal_world::World;
 
-use super::{ClientState, POLL_INTERVAL, PhaseRunner};
+use super::{PhaseRunner, RunWorker};
 use crate::checks::status::StuckFollower;
 use crate::execution::recorder::Recorder;
 use crate::support::nanos;
-use tribunal_workload::Client as _;
 
 /// A node that has not responded for this long is down, or cannot be judged. It is several slow samples.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
@@ -123,25 +121,25 @@ impl<W: World> PhaseRunner<'_, W> {
     }
 
     /// Waits for the followers after the faults have ended. `clients` have each been served.
-    pub(super) async fn await_followers(&self, clients: &mut [ClientState<W::Env, W::Client>]) {
+    pub(super) async fn await_followers(&self, clients: &mut [RunWorker<W>]) {
         let Some(mut wait) = self.start_catch_up_wait() else {
             return;
         };
         let leader = wait.leader.node;
-        let mut writer = clients.iter_mut().find(|state| state.client.node() == leader);
+        let mut writer = clients.iter_mut().find(|worker| worker.client.node() == leader);
 
         let mut written = self.recorder.elapsed();
-        while wait.poll() && !self.has_workload_ended() {
-            <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
-            if let Some(state) = writer
-                .as_mut()
-                .filter(|_| self.recorder.elapsed() >= written + WRITE_INTERVAL)
+        let write_and_poll = async || {
+            if let Some(worker) = &mut writer
+                && self.recorder.elapsed() >= written + WRITE_INTERVAL
             {
-                state.process = state.recorder.new_process();
-                let (worker, generator) = state.worker_and_generator();
-                tribunal_workload::liveness(worker, generator, self.spec.config.op_timeout()).await;
+                tribunal_workload::liveness(worker, self.spec.config.op_timeout()).await;
                 written = self.recorder.elapsed();
             }
-        }
+            if wait.poll() { Err(()) } else { Ok(()) }
+        };
+
+        // Each follower has a bound of its own, and its result is in the log of the statuses.
+        let _ = self.workload_watch().retry(Duration::MAX, write_and_poll).await;
     }
 }

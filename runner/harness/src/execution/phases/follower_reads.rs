@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use tribunal_env::{AsyncRuntime as _, Env};
 use tribunal_history::CauseCode;
-use tribunal_workload::{Client, Completion, Recorder as _, Settings};
+use tribunal_workload::{Client, Completion, Worker};
 use tribunal_world::{TaskLost, World};
 
-use super::{ClientState, POLL_INTERVAL, PhaseRunner};
+use super::{POLL_INTERVAL, PhaseRunner};
 use crate::checks::follower_reads::FollowerReads;
 use crate::execution::bursts::LoadControl;
+use crate::execution::recorder::Recorder;
 
 /// The reads at all nodes together, as a share of the run's rate. Those of a whole set are long, so they are rarer.
 const RATE_SHARE: f64 = 0.05;
@@ -31,7 +32,7 @@ const BACKOFF: u32 = 5;
 const WRITE_WITHIN: Duration = Duration::from_millis(100);
 
 struct FollowerReader<E, C> {
-    state: ClientState<E, C>,
+    worker: Worker<E, C, Recorder>,
     interval: Duration,
     /// True if the client gets ready before a write, so that nothing delays its read.
     connects_early: bool,
@@ -59,11 +60,10 @@ impl<W: World> PhaseRunner<'_, W> {
 
         // They have the numbers of the liveness phase, whose values they do not use.
         let readers = (self.spec.clients.count..).zip(nodes).map(|(number, node)| {
-            let mut state = self.new_client_state(node, number);
-            state.client.stay_at_node();
-            state.process = state.recorder.new_process();
+            let mut worker = self.new_pinned_worker(node, number);
+            worker.retire_process();
             let reader = FollowerReader {
-                state,
+                worker,
                 interval,
                 // An idle connection would block a server that handles one at a time.
                 connects_early: !self.spec.system.has_declared_client(),
@@ -81,41 +81,37 @@ impl<E: Env, C: Client> FollowerReader<E, C> {
         let mut reads = FollowerReads::default();
         let mut next = Duration::ZERO;
         while !self.is_over.load(Ordering::SeqCst) {
-            let now = self.state.recorder.elapsed();
+            let now = self.worker.recorder.elapsed();
             if now < next || !self.load.has_spare_rate() {
                 E::Runtime::sleep(POLL_INTERVAL).await;
                 continue;
             }
 
-            let is_ready = !self.connects_early || self.state.client.connect(Settings::CONNECT_TIMEOUT).await.is_ok();
+            let is_ready = !self.connects_early || self.worker.connect().await.is_ok();
             let mut is_usable = false;
             if is_ready {
-                let written = self.state.recorder.next_write_except_on(self.state.client.node());
+                let written = self.worker.recorder.next_write_except_on(self.worker.client.node());
                 let Ok(Ok(key)) = E::Runtime::timeout(WRITE_WITHIN, written).await else {
                     continue;
                 };
                 is_usable = self.read(&key, &mut reads).await;
             }
-            next = self.state.recorder.elapsed() + self.interval * if is_usable { 1 } else { BACKOFF };
+            next = self.worker.recorder.elapsed() + self.interval * if is_usable { 1 } else { BACKOFF };
         }
         reads
     }
 
     /// Returns false if the read was not sent, or got a response that the client cannot use.
     async fn read(&mut self, key: &str, reads: &mut FollowerReads) -> bool {
-        let read = self.state.generator.read(key);
-        let timeout = self.state.settings.operation_timeout;
-        let Some((_, completion)) = self.state.perform_tapped(&read, timeout).await else {
+        let read = self.worker.generator.read(key);
+        let Ok(performed) = self.worker.connect_and_perform(&read).await else {
             return false;
         };
-        if let Completion::Info(_) = completion {
-            self.state.process = self.state.recorder.new_process();
-        }
 
-        let node = self.state.client.node();
+        let node = self.worker.client.node();
         reads.sent += 1;
-        match completion {
-            Completion::Ok(_) if self.state.serving_node() == node => {
+        match performed.completion {
+            Completion::Ok(_) if performed.node == node => {
                 reads.served += 1;
                 reads.serving_nodes.insert(node);
                 true

@@ -6,19 +6,16 @@
 
 use std::collections::BTreeSet;
 
-use tribunal_env::{AsyncRuntime as _, Env};
-use tribunal_history::{Fault, FaultKind, NodeId, Select};
+use tribunal_history::{FaultKind, NodeId, Select};
 use tribunal_nemesis::walk::WalkResult;
-use tribunal_nemesis::{Effect, FaultError, Target as _};
-use tribunal_workload::{Client, Recorder as _};
+use tribunal_nemesis::{FaultError, PlacedFault, Target as _};
+use tribunal_workload::Client as _;
 use tribunal_world::World;
 
-use super::{CATCH_UP_TIME, ClientState, POLL_INTERVAL, PhaseRunner};
+use super::{CATCH_UP_TIME, PhaseRunner, RunNemesis, RunWorker};
 use crate::checks::observations::{FollowerProbeResult, Observations};
+use crate::config::nemesis::trigger_set::PAUSE;
 use crate::support::nanos;
-
-/// Number of checks for the effect of a pause.
-const EFFECT_POLLS: u32 = 500;
 
 impl<W: World> PhaseRunner<'_, W> {
     /// Names the followers in a run without a liveness phase.
@@ -47,27 +44,33 @@ impl<W: World> PhaseRunner<'_, W> {
     /// there is nothing to test, or if the run was stopped.
     pub(super) async fn probe_followers(
         &self,
-        clients: Vec<ClientState<W::Env, W::Client>>,
+        clients: Vec<RunWorker<W>>,
         dispensable: &BTreeSet<NodeId>,
-    ) -> Result<Option<FollowerProbeResult>, FaultError> {
+        seen: &mut Observations,
+    ) -> Option<FollowerProbeResult> {
         let nodes = self.world.nodes();
         let system = &self.spec.system;
         let is_served_by_all = nodes
             .iter()
-            .all(|node| clients.iter().any(|state| state.serving_node() == *node));
-        if !is_served_by_all && system.routes_to_leader() {
-            self.pause_leader(clients).await
-        } else if system.promises_failover() && nodes.len() > 1 {
-            self.pause_each_node(clients, dispensable).await
-        } else {
-            Ok(None)
-        }
+            .all(|node| clients.iter().any(|worker| worker.serving_node() == *node));
+        let probe = async |nemesis: &mut _| {
+            if !is_served_by_all && system.routes_to_leader() {
+                self.pause_leader(nemesis, clients).await
+            } else if system.promises_failover() && nodes.len() > 1 {
+                self.pause_each_node(nemesis, clients, dispensable).await
+            } else {
+                Ok(None)
+            }
+        };
+        self.with_nemesis("the test of the followers", self.world.target(), seen, probe)
+            .await?
     }
 
     /// Any node may be the one to which the others forward, so the cluster must do without each.
     async fn pause_each_node(
         &self,
-        mut clients: Vec<ClientState<W::Env, W::Client>>,
+        nemesis: &mut RunNemesis<W>,
+        mut clients: Vec<RunWorker<W>>,
         dispensable: &BTreeSet<NodeId>,
     ) -> Result<Option<FollowerProbeResult>, FaultError> {
         let nodes = self.world.nodes();
@@ -78,11 +81,13 @@ impl<W: World> PhaseRunner<'_, W> {
 
         for paused in untested.chunks(((nodes.len() - 1) / 2).max(1)) {
             let running = Vec::from_iter(nodes.iter().copied().filter(|node| !paused.contains(node)));
-            let index = clients.iter().position(|state| running.contains(&state.client.node()));
-            let Some(state) = clients.get_mut(index.unwrap_or(0)) else {
+            let index = clients
+                .iter()
+                .position(|worker| running.contains(&worker.client.node()));
+            let Some(worker) = clients.get_mut(index.unwrap_or(0)) else {
                 return Ok(None);
             };
-            if !self.serves_with_nodes_paused(paused, state).await? {
+            if !self.serves_with_nodes_paused(nemesis, paused, worker).await? {
                 let paused = paused.to_vec();
                 return Ok((!self.is_stopped()).then_some(FollowerProbeResult::Failed { paused, running }));
             }
@@ -93,12 +98,13 @@ impl<W: World> PhaseRunner<'_, W> {
     /// Tests the nodes that served none of the `clients`.
     async fn pause_leader(
         &self,
-        clients: Vec<ClientState<W::Env, W::Client>>,
+        nemesis: &mut RunNemesis<W>,
+        clients: Vec<RunWorker<W>>,
     ) -> Result<Option<FollowerProbeResult>, FaultError> {
         let nodes = self.world.nodes();
         let mut followers = nodes.clone();
-        followers.retain(|node| clients.iter().all(|state| state.serving_node() != *node));
-        let Some(mut state) = clients.into_iter().next().filter(|_| !followers.is_empty()) else {
+        followers.retain(|node| clients.iter().all(|worker| worker.serving_node() != *node));
+        let Some(mut worker) = clients.into_iter().next().filter(|_| !followers.is_empty()) else {
             return Ok(None);
         };
         if let Some(reason) = self.reason_to_skip_failover(&nodes) {
@@ -108,16 +114,16 @@ impl<W: World> PhaseRunner<'_, W> {
         // The leader has served, so every round tests at least one more node.
         let mut untested = followers.clone();
         while !untested.is_empty() {
-            <W::Env as Env>::Runtime::sleep(CATCH_UP_TIME).await;
-            let (paused, running) = split_off_leader_minority(&nodes, state.serving_node(), &untested);
-            let has_served = self.serves_with_nodes_paused(&paused, &mut state).await?;
+            self.watch().pause(CATCH_UP_TIME).await;
+            let (paused, running) = split_off_leader_minority(&nodes, worker.serving_node(), &untested);
+            let has_served = self.serves_with_nodes_paused(nemesis, &paused, &mut worker).await?;
             if self.is_stopped() {
                 return Ok(None);
             }
             if !has_served {
                 return Ok(Some(FollowerProbeResult::Failed { paused, running }));
             }
-            untested.retain(|node| !running.contains(node) && *node != state.serving_node());
+            untested.retain(|node| !running.contains(node) && *node != worker.serving_node());
         }
         Ok(Some(FollowerProbeResult::Passed { followers }))
     }
@@ -126,10 +132,9 @@ impl<W: World> PhaseRunner<'_, W> {
     fn reason_to_skip_failover(&self, nodes: &[NodeId]) -> Option<&'static str> {
         let nemesis = &self.spec.nemesis;
         let target = self.world.target();
-        let pause = Fault::Pause { select: Select::All };
         let may_pause = target.abilities().contains(&FaultKind::Pause)
-            && nodes.iter().all(|node| target.may_hit(&pause, *node))
-            && self.spec.may_target(&pause, &Select::Leader { otherwise: NodeId(1) });
+            && nodes.iter().all(|node| target.may_hit(&PAUSE, *node))
+            && self.spec.may_target(&PAUSE, &Select::Leader { otherwise: NodeId(1) });
 
         if nodes.len() < 3 {
             Some("a failover needs three nodes")
@@ -145,37 +150,16 @@ impl<W: World> PhaseRunner<'_, W> {
     /// Returns true if a write and a read succeed while these nodes are paused.
     async fn serves_with_nodes_paused(
         &self,
+        nemesis: &mut RunNemesis<W>,
         paused: &[NodeId],
-        state: &mut ClientState<W::Env, W::Client>,
+        worker: &mut RunWorker<W>,
     ) -> Result<bool, FaultError> {
-        let mut target = self.world.target();
-        let pause = Fault::Pause {
-            select: Select::Nodes { nodes: paused.to_vec() },
-        };
-        let served = async {
-            target.start(&pause, paused).await?;
-            let mut polls = 0..EFFECT_POLLS;
-            while let Effect::NotYet(reason) = target.effect(&pause, paused).await {
-                polls.next().ok_or(FaultError(reason))?;
-                <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
-            }
-
-            // An earlier operation of this client may still be open.
-            state.process = state.recorder.new_process();
-            let (worker, generator) = state.worker_and_generator();
-            let progress = tribunal_workload::liveness(worker, generator, self.spec.failover_bound()).await;
-            Ok(progress.read_after.is_some())
-        };
-        let served = served.await;
-        target.stop(&pause, paused).await?;
-        served
-    }
-}
-
-impl<E, C: Client> ClientState<E, C> {
-    /// Returns the node that served the last request.
-    pub(super) fn serving_node(&self) -> NodeId {
-        self.client.redirected_to().unwrap_or(self.client.node())
+        let pause = nemesis
+            .inject(PlacedFault::on(PAUSE, paused).in_probe(), &self.watch())
+            .await?;
+        let progress = tribunal_workload::liveness(worker, self.spec.failover_bound()).await;
+        nemesis.undo(&pause).await?;
+        Ok(progress.read_after.is_some())
     }
 }
 

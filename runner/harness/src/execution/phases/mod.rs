@@ -8,6 +8,9 @@
 //! final reads  each key is read through each node, and the replicas are compared
 //! ```
 //!
+//! Each phase is a function over three parts: [`PhaseRunner::with_nemesis`] for its faults, a [`RunWorker`] for its
+//! operations, and [`PhaseRunner::watch`] for its waits.
+//!
 //! The phases only record what happens; `checks` evaluates it afterward. Two flags end a run early: `ends_workload`
 //! leaves only the recovery and the final reads, and `stop` skips those too.
 
@@ -19,7 +22,6 @@ mod pile_ups;
 mod quorum;
 mod restart;
 mod safety;
-mod tap;
 mod unreadable_keys;
 mod walk;
 
@@ -33,12 +35,11 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use tribunal_checker::convergence;
-use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
-use tribunal_history::{FaultKind, NodeId, Phase, ProcessId, Schedule};
+use tribunal_env::{Clock as _, Env};
+use tribunal_history::{Fault, FaultKind, NodeId, Phase, ProcessId, Schedule};
 use tribunal_nemesis::walk::WalkResult;
-use tribunal_workload::{
-    Client as _, ClientIndex, Generator, NodeReads, Recorder as _, RegisterSettings, Settings, Worker,
-};
+use tribunal_nemesis::{FaultContext, FaultError, Nemesis, Target, Watch};
+use tribunal_workload::{Client as _, ClientIndex, NodeReads, RegisterSettings, Settings, Worker};
 use tribunal_world::{TaskLost, World};
 use tribunal_world_process::{Cluster, Harness};
 
@@ -61,6 +62,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Time before the final reads in which a store that allows stale reads must make acknowledged writes visible.
 const CATCH_UP_TIME: Duration = Duration::from_secs(3);
+
+/// A client of a run.
+type RunWorker<W> = Worker<<W as World>::Env, <W as World>::Client, Recorder>;
+
+/// The nemesis of a phase.
+type RunNemesis<W> = Nemesis<<W as World>::Env, <W as World>::Target>;
 
 /// A run on a started cluster.
 pub(crate) struct PhaseRunner<'a, W> {
@@ -102,7 +109,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         } else {
             self.world.homes()
         };
-        let create_client = |number| self.new_client_state(nodes[number as usize % nodes.len()], number);
+        let create_client = |number| self.new_worker(nodes[number as usize % nodes.len()], number);
         let mut clients: Vec<_> = (0..self.spec.clients.count).map(create_client).collect();
 
         let first_keys = match self.send_first_requests(&mut clients).await {
@@ -150,10 +157,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     }
 
     /// Shows that the workload's clients work, and returns the keys that this has written.
-    async fn send_first_requests(
-        &self,
-        clients: &mut [ClientState<W::Env, W::Client>],
-    ) -> Result<Vec<String>, SetupError> {
+    async fn send_first_requests(&self, clients: &mut [RunWorker<W>]) -> Result<Vec<String>, SetupError> {
         let notice = |line: &str| self.progress.notice(line);
         let Some(requests) = FirstRequests::of_run(self.spec, self.cluster, &notice) else {
             return Ok(Vec::new());
@@ -165,18 +169,17 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         if self.has_client_programs() {
             let starts = clients
                 .iter_mut()
-                .filter(|state| nodes.contains(&state.client.node()))
-                .map(|state| state.client.connect(Settings::CONNECT_TIMEOUT));
+                .filter(|worker| nodes.contains(&worker.client.node()))
+                .map(|worker| worker.connect());
             futures_util::future::join_all(starts).await;
         }
 
         // Clients go to the nodes in turn. A node that is left without one must still serve after the faults.
         let count = requests.client_count(nodes.len());
         let uncovered = (0..).zip(nodes).take(count).skip(clients.len());
-        let mut extra = Vec::from_iter(uncovered.map(|(number, node)| self.new_client_state(node, number)));
+        let mut extra = Vec::from_iter(uncovered.map(|(number, node)| self.new_worker(node, number)));
 
-        let states = clients.iter_mut().take(count).chain(&mut extra);
-        requests.send(states.map(ClientState::worker_and_generator)).await
+        requests.send(clients.iter_mut().take(count).chain(&mut extra)).await
     }
 
     /// Writes and reads through each node. This also follows a violation: only after a recovery can the final reads tell a
@@ -194,16 +197,13 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         let bound = self.spec.checks.liveness_bound;
         let is_routed = self.spec.system.routes_to_leader();
         let gives_up = self.cluster.map_or_else(|| Arc::clone(self.stop), |_| Arc::default());
-        let ended = self.run_on_each_node(self.spec.clients.count, seen, |mut state| {
+        let ended = self.run_on_each_node(self.spec.clients.count, seen, |mut worker| {
             let gives_up = Arc::clone(&gives_up);
             async move {
-                let (worker, generator) = state.worker_and_generator();
-                let worker = Worker {
-                    stop: &gives_up,
-                    ..worker
-                };
-                let progress = tribunal_workload::liveness(worker, generator, bound).await;
-                (progress, state)
+                let stop = std::mem::replace(&mut worker.stop, gives_up);
+                let progress = tribunal_workload::liveness(&mut worker, bound).await;
+                worker.stop = stop;
+                (progress, worker)
             }
         });
         let ended = match select(pin!(ended), pin!(self.wait_until_hopeless())).await {
@@ -229,12 +229,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             return None;
         }
         self.await_followers(&mut clients).await;
-        self.probe_followers(clients, &walk.dispensable)
-            .await
-            .unwrap_or_else(|error| {
-                seen.harness_errors.push(format!("cannot test the followers: {error}"));
-                None
-            })
+        self.probe_followers(clients, &walk.dispensable, seen).await
     }
 
     /// Completes when a run of processes is stopped, or soon after it has lost its quorum. Nothing restarts a node once the
@@ -245,12 +240,9 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         }
 
         // A store that needs no quorum gets the time for a write and a read.
-        let mut grace = self.spec.config.op_timeout() * 2;
-        while !self.is_stopped() && !grace.is_zero() {
-            <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
-            if self.has_lost_quorum() {
-                grace = grace.saturating_sub(POLL_INTERVAL);
-            }
+        let watch = self.watch();
+        if watch.until(Duration::MAX, || self.has_lost_quorum()).await.is_met() {
+            watch.pause(self.spec.config.op_timeout() * 2).await;
         }
     }
 
@@ -265,7 +257,6 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     /// Reads each key through each node, and compares the replicas.
     async fn run_final_reads(&self, keys: UsedKeys, seen: &mut Observations) {
         let profile = self.spec.clients.workload.profile();
-        let clock = self.world.env().clock();
 
         // A store that may serve stale data gets time to catch up. Otherwise, a write that is only late would look
         // lost.
@@ -285,9 +276,8 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         } else {
             Duration::ZERO
         };
-        let read_at = clock.monotonic().saturating_add(profile.recovery_time.max(catch_up));
-        while !keys.main.is_empty() && !self.is_stopped() && clock.monotonic() < read_at {
-            <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
+        if !keys.main.is_empty() {
+            self.watch().pause(profile.recovery_time.max(catch_up)).await;
         }
         if self.is_stopped() {
             return;
@@ -319,15 +309,12 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         // Client numbers go to the workload first, then to the liveness phase (one per node), then to these reads.
         let first = self.spec.clients.count + self.spec.nodes_max();
 
-        let reads = self.run_on_each_node(first, seen, move |mut state| {
+        let reads = self.run_on_each_node(first, seen, move |mut worker| {
             let keys = keys.clone();
             if !is_final {
-                state.process = state.recorder.new_process();
+                worker.retire_process();
             }
-            async move {
-                let (worker, generator) = state.worker_and_generator();
-                tribunal_workload::final_reads(worker, generator, &keys, bound).await
-            }
+            async move { tribunal_workload::final_reads(&mut worker, &keys, bound).await }
         });
         reads.await
     }
@@ -378,23 +365,22 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         let bound = self.spec.checks.liveness_bound;
         let assignments = (self.spec.clients.count..).zip(self.world.nodes());
         let mut clients: Vec<_> = assignments
-            .map(|(number, node)| self.new_client_state(node, number))
+            .map(|(number, node)| self.new_worker(node, number))
             .collect();
-        for state in &mut clients {
-            state.generator.defer_drain();
+        for worker in &mut clients {
+            worker.generator.defer_drain();
         }
         self.start_clients(&mut clients).await;
 
         let mut fewest_missing = usize::MAX;
         let mut last_progress = clock.monotonic();
         while !self.is_stopped() {
-            let tasks = clients.into_iter().map(|mut state| {
+            let tasks = clients.into_iter().map(|mut worker| {
                 let keys = keys.clone();
-                state.process = state.recorder.new_process();
-                self.world.spawn(state.lane.index, async move {
-                    let (worker, generator) = state.worker_and_generator();
-                    tribunal_workload::final_reads(worker, generator, &keys, bound).await;
-                    state
+                worker.retire_process();
+                self.world.spawn(worker.lane.index, async move {
+                    tribunal_workload::final_reads(&mut worker, &keys, bound).await;
+                    worker
                 })
             });
             clients = join_tasks(tasks.collect(), seen).await;
@@ -414,10 +400,9 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             }
 
             // Each round reads the whole history, so the rounds get rarer.
-            let next = clock.monotonic() + (waited / 2).max(POLL_INTERVAL).min(bound - waited);
-            while !self.is_stopped() && clock.monotonic() < next {
-                <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
-            }
+            self.watch()
+                .pause((waited / 2).max(POLL_INTERVAL).min(bound - waited))
+                .await;
         }
     }
 
@@ -455,7 +440,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         &self,
         first: u32,
         seen: &mut Observations,
-        task: impl Fn(ClientState<W::Env, W::Client>) -> F,
+        task: impl Fn(RunWorker<W>) -> F,
     ) -> Vec<T>
     where
         T: Send + 'static,
@@ -463,37 +448,34 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     {
         let assignments = (first..).zip(self.world.nodes());
         let mut clients: Vec<_> = assignments
-            .map(|(number, node)| self.new_client_state(node, number))
+            .map(|(number, node)| self.new_worker(node, number))
             .collect();
         self.start_clients(&mut clients).await;
 
         let tasks = (first..).zip(clients);
         let tasks = tasks
-            .map(|(number, state)| self.world.spawn(number, task(state)))
+            .map(|(number, worker)| self.world.spawn(number, task(worker)))
             .collect();
         join_tasks(tasks, seen).await
     }
 
     /// Waits for clients that are processes to start, so that their start does not count as part of the phase. Other
     /// clients are ready at once.
-    async fn start_clients(&self, clients: &mut [ClientState<W::Env, W::Client>]) {
+    async fn start_clients(&self, clients: &mut [RunWorker<W>]) {
         if !self.has_client_programs() {
             return;
         }
 
-        let clock = self.world.env().clock();
-        let until = clock.monotonic().saturating_add(CLIENT_START_TIMEOUT);
-        let starts = clients.iter_mut().map(|state| async move {
-            let within = Settings::CONNECT_TIMEOUT;
-            while !self.is_stopped() && clock.monotonic() < until && state.client.connect(within).await.is_err() {
-                <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
-            }
-        });
+        let watch = &self.watch();
+        let starts = clients
+            .iter_mut()
+            .map(|worker| watch.retry(CLIENT_START_TIMEOUT, async || worker.connect().await));
         futures_util::future::join_all(starts).await;
     }
 
-    /// Returns everything that client `number` of the run needs.
-    fn new_client_state(&self, node: NodeId, number: u32) -> ClientState<W::Env, W::Client> {
+    /// Returns client `number` of the run. The number decides the values that it writes, so no two clients that write may
+    /// share one.
+    fn new_worker(&self, node: NodeId, number: u32) -> RunWorker<W> {
         let lane = ClientIndex {
             index: number,
             count: self.spec.total_clients(),
@@ -507,17 +489,72 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         };
 
         let (env, client) = self.world.client(number, node);
-        ClientState {
+        Worker {
             env,
             client,
             recorder: self.recorder.of_client(number),
-            process: ProcessId(number),
+            process: Some(ProcessId(number)),
             lane,
             settings: self.client_settings(),
             stop: self.stop.clone(),
             kept: self.spec.clients.kept_operations_of(number),
             generator: self.spec.generator(settings, lane),
         }
+    }
+
+    /// Returns a client that stays at its node, where a routed one would move to the leader as soon as it connects.
+    fn new_pinned_worker(&self, node: NodeId, number: u32) -> RunWorker<W> {
+        let mut worker = self.new_worker(node, number);
+        worker.client.stay_at_node();
+        worker
+    }
+
+    /// Gives `phase` a nemesis that records in the history, and afterward undoes the faults that it has left. Returns
+    /// `None` if a fault could not be injected or undone, which is a harness error of the phase with this `name`.
+    async fn with_nemesis<T: Target, Output>(
+        &self,
+        name: &str,
+        target: T,
+        seen: &mut Observations,
+        phase: impl AsyncFnOnce(&mut Nemesis<W::Env, T>) -> Result<Output, FaultError>,
+    ) -> Option<Output> {
+        let mut nemesis = Nemesis::new(self.world.env().clone(), target, self.recorder.clone());
+        let output = phase(&mut nemesis).await;
+        let undone = nemesis.undo_all().await;
+
+        // The end of the run interrupts a fault that is not yet proved.
+        let errors = [
+            output.as_ref().err().filter(|_| !self.is_stopped()),
+            undone.as_ref().err(),
+        ];
+        let errors = errors.into_iter().flatten();
+        seen.harness_errors
+            .extend(errors.map(|error| format!("{name} failed: {error}")));
+        undone.and(output).ok()
+    }
+
+    /// Returns true if the cluster supports a fault on these nodes, and neither their roles nor the exclusions rule it out.
+    fn may_inject(&self, fault: &Fault, nodes: &[NodeId], members: &[NodeId], leader: Option<NodeId>) -> bool {
+        let target = self.world.target();
+        target.abilities().contains(&fault.kind()) && self.may_hit(fault, nodes, members, leader)
+    }
+
+    fn may_hit(&self, fault: &Fault, nodes: &[NodeId], members: &[NodeId], leader: Option<NodeId>) -> bool {
+        let target = self.world.target();
+        let context = FaultContext::new(members, leader, &[]);
+        let mut exclusions = self.spec.nemesis.exclusions.iter();
+        nodes.iter().all(|node| target.may_hit(fault, *node))
+            && !exclusions.any(|exclusion| exclusion.forbids(fault, nodes, context))
+    }
+
+    /// Returns a watch whose waits end when the run is stopped.
+    fn watch(&self) -> Watch<'_, W::Env> {
+        Watch::new(self.world.env(), POLL_INTERVAL, || self.is_stopped())
+    }
+
+    /// Returns a watch whose waits end with the workload.
+    fn workload_watch(&self) -> Watch<'_, W::Env> {
+        Watch::new(self.world.env(), POLL_INTERVAL, || self.has_workload_ended())
     }
 
     fn client_settings(&self) -> Settings {
@@ -582,34 +619,4 @@ struct UsedKeys {
     rest_of_walk: Vec<String>,
     /// The history of the set beside the keys of a walk.
     set: Option<Recorder>,
-}
-
-/// A client with everything that it needs to work.
-struct ClientState<E, C> {
-    env: E,
-    client: C,
-    recorder: Recorder,
-    process: ProcessId,
-    lane: ClientIndex,
-    settings: Settings,
-    stop: Arc<AtomicBool>,
-    kept: Option<BTreeSet<u32>>,
-    generator: Box<dyn Generator>,
-}
-
-impl<E, C> ClientState<E, C> {
-    /// Returns the client's worker and its generator.
-    fn worker_and_generator(&mut self) -> (Worker<'_, E, C, Recorder>, &mut dyn Generator) {
-        let worker = Worker {
-            env: &self.env,
-            client: &mut self.client,
-            recorder: &self.recorder,
-            process: self.process,
-            lane: self.lane,
-            settings: self.settings,
-            stop: &self.stop,
-            kept: self.kept.as_ref(),
-        };
-        (worker, &mut *self.generator)
-    }
 }

@@ -15,11 +15,11 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use tribunal_env::{AsyncRuntime as _, Env};
 use tribunal_history::{FaultKind, NodeId};
-use tribunal_workload::drive::perform_once;
-use tribunal_workload::{Client, Op, Recorder as _, Settings};
+use tribunal_workload::{Client, Op, Worker};
 use tribunal_world::World;
 
-use super::{ClientState, POLL_INTERVAL, PhaseRunner};
+use super::{POLL_INTERVAL, PhaseRunner};
+use crate::execution::recorder::Recorder;
 
 /// The operations of the races, as a share of the run's rate.
 const RACE_SHARE: f64 = 0.15;
@@ -38,7 +38,7 @@ const SLOWDOWNS: [FaultKind; 3] = [FaultKind::SlowSync, FaultKind::SlowProcess, 
 
 /// A client that waits for its cue.
 struct WaitingClient<E, C> {
-    state: ClientState<E, C>,
+    worker: Worker<E, C, Recorder>,
     /// The node to which the client was last assigned. A routed client may have left it.
     home: NodeId,
     /// True if its last operation or attempt to connect succeeded.
@@ -50,27 +50,22 @@ struct WaitingClient<E, C> {
 impl<E: Env, C: Client> WaitingClient<E, C> {
     /// Sends a request on the existing connection. Connecting would move a routed client to the new leader.
     async fn perform(&mut self, op: Op) {
-        let (worker, generator) = self.state.worker_and_generator();
-        self.is_connected = perform_once(worker, generator, &op).await;
-        if !self.is_connected {
-            // The operation may still be open.
-            self.state.process = self.state.recorder.new_process();
-        }
+        self.is_connected = self.worker.perform(&op).await.is_ok();
     }
 
     async fn read(&mut self, key: &str) {
-        self.perform(self.state.generator.read(key)).await;
+        self.perform(self.worker.generator.read(key)).await;
     }
 
     async fn connect_and_read(&mut self, key: &str) {
-        self.is_connected = self.state.client.connect(Settings::CONNECT_TIMEOUT).await.is_ok();
+        self.is_connected = self.worker.connect().await.is_ok();
         if self.is_connected {
             self.read(key).await;
         }
     }
 
     async fn compare_and_swap(&mut self, key: &str) {
-        let op = self.state.generator.conditional_write(key);
+        let op = self.worker.generator.conditional_write(key);
         self.perform(op).await;
     }
 }
@@ -89,7 +84,7 @@ impl<W: World> PhaseRunner<'_, W> {
         let racer_count = self.spec.clients.pile_ups.racers;
 
         // The workload writes its first keys most often, so a new leader soon overwrites them.
-        let mut keys = clients[0].state.generator.keys();
+        let mut keys = clients[0].worker.generator.keys();
         keys.truncate(2);
 
         // Each racer reads and writes, and about half of them read again.
@@ -107,7 +102,7 @@ impl<W: World> PhaseRunner<'_, W> {
             let resuming = load.take_resuming_nodes();
             let waiting = clients
                 .iter_mut()
-                .filter(|one| one.is_connected && resuming.contains(&one.state.client.node()));
+                .filter(|one| one.is_connected && resuming.contains(&one.worker.client.node()));
             join_all(
                 waiting
                     .zip(keys.iter().cycle())
@@ -161,7 +156,7 @@ impl<W: World> PhaseRunner<'_, W> {
     async fn ensure_client_at(&self, leader: NodeId, clients: &mut [WaitingClient<W::Env, W::Client>]) {
         if clients
             .iter()
-            .any(|one| one.is_connected && one.state.client.node() == leader)
+            .any(|one| one.is_connected && one.worker.client.node() == leader)
         {
             return;
         }
@@ -173,16 +168,16 @@ impl<W: World> PhaseRunner<'_, W> {
         // A client program may need several attempts to start, so it is replaced only once.
         if !reader.is_pinned {
             self.replace_connection(reader, leader);
-            reader.state.client.stay_at_node();
+            reader.worker.client.stay_at_node();
             reader.is_pinned = true;
         }
-        reader.is_connected = reader.state.client.connect(Settings::CONNECT_TIMEOUT).await.is_ok();
+        reader.is_connected = reader.worker.connect().await.is_ok();
     }
 
     fn replace_connection(&self, client: &mut WaitingClient<W::Env, W::Client>, node: NodeId) {
-        (_, client.state.client) = self.world.client(client.state.lane.index, node);
+        (_, client.worker.client) = self.world.client(client.worker.lane.index, node);
         // Session guarantees do not carry over to another connection.
-        client.state.process = client.state.recorder.new_process();
+        client.worker.retire_process();
         client.is_connected = false;
         client.is_pinned = false;
     }
@@ -206,7 +201,7 @@ impl<W: World> PhaseRunner<'_, W> {
         let homes = std::iter::repeat_n(shared.unwrap_or(NodeId(1)), counts.racers as usize).chain(nodes);
         let numbers = self.spec.clients_without_walk() - counts.client_count()..self.spec.clients_without_walk();
         let clients = numbers.zip(homes).map(|(number, node)| WaitingClient {
-            state: self.new_client_state(node, number),
+            worker: self.new_worker(node, number),
             home: node,
             is_connected: false,
             is_pinned: false,
@@ -220,7 +215,7 @@ impl<W: World> PhaseRunner<'_, W> {
         let Some(leader) = self.serving_leader() else { return };
 
         for racer in racers {
-            if racer.home != leader && racer.state.client.node() != leader {
+            if racer.home != leader && racer.worker.client.node() != leader {
                 self.replace_connection(racer, leader);
             }
             racer.home = leader;

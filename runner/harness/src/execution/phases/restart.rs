@@ -5,17 +5,19 @@
 //! earlier ones take only a sample of the keys of a walk, to save time.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
-use tribunal_history::{Fault, NemesisAction, Select};
-use tribunal_nemesis::{Effect, FaultError, NemesisRecorder as _, Target as _};
+use tribunal_nemesis::{FaultError, PlacedFault, Target as _};
 use tribunal_workload::definition::ReadResult;
 use tribunal_world::World;
 
-use super::{CATCH_UP_TIME, POLL_INTERVAL, PhaseRunner, unless_stopped};
+use super::{CATCH_UP_TIME, PhaseRunner, RunNemesis};
 use crate::checks::coverage::FINAL_RESTART;
 use crate::checks::observations::Observations;
 use crate::config::nemesis::trigger_set::KILL;
+
+/// The time for the killed processes to be gone. The restart does not depend on that proof.
+const PROOF_WITHIN: Duration = Duration::from_secs(2);
 
 impl<W: World> PhaseRunner<'_, W> {
     /// Reads and compares, restarts the nodes, and waits until they serve. A cluster that has already failed is left as it
@@ -37,8 +39,12 @@ impl<W: World> PhaseRunner<'_, W> {
 
         self.progress.phase("restart", "killing and restarting all nodes");
         let names_leader = self.cluster.is_some() && self.has_leader().await;
-        if let Err(error) = self.kill_and_restart().await {
-            seen.harness_errors.push(format!("{FINAL_RESTART} failed: {error}"));
+        let kill = async |nemesis: &mut _| self.kill_all(nemesis).await;
+        if self
+            .with_nemesis(FINAL_RESTART, self.world.target(), seen, kill)
+            .await
+            .is_none()
+        {
             return false;
         }
         let reads = self
@@ -64,34 +70,24 @@ impl<W: World> PhaseRunner<'_, W> {
     }
 
     async fn await_replay(&self) {
-        let clock = self.world.env().clock();
-        let deadline = clock.monotonic().saturating_add(self.spec.checks.liveness_bound);
-        while !self.is_stopped() && clock.monotonic() < deadline && !self.has_leader().await {
-            <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
-        }
-        unless_stopped(self.stop, <W::Env as Env>::Runtime::sleep(CATCH_UP_TIME)).await;
+        let watch = self.watch();
+        let find_leader = async || self.world.target().leader().await.ok_or(());
+
+        // If none is elected, the final reads show what that costs.
+        let _ = watch.retry(self.spec.checks.liveness_bound, find_leader).await;
+        watch.pause(CATCH_UP_TIME).await;
     }
 
-    async fn kill_and_restart(&self) -> Result<(), FaultError> {
-        let mut target = self.world.target();
-        let mut nodes = target.nodes();
-        nodes.retain(|node| target.may_hit(&KILL, *node));
-        let kill = Fault::Kill {
-            select: Select::Nodes { nodes: nodes.clone() },
-        };
-        let step = self.recorder.next_unscheduled_step_number();
-        let record = |action, detail: &str| self.recorder.nemesis(step, action, &kill, &nodes, detail);
-
-        record(NemesisAction::Start, FINAL_RESTART);
-        match target.start(&kill, &nodes).await {
-            Ok(()) => match target.effect(&kill, &nodes).await {
-                Effect::Proved(proof) => record(NemesisAction::Effective, &format!("{FINAL_RESTART}: {proof}")),
-                Effect::NotYet(reason) => record(NemesisAction::NoEffect, &reason),
-            },
-            Err(FaultError(reason)) => record(NemesisAction::Error, &reason),
+    /// The history shows a kill that fails or has no proof. The nodes are restarted in any case.
+    async fn kill_all(&self, nemesis: &mut RunNemesis<W>) -> Result<(), FaultError> {
+        let mut nodes = nemesis.target.nodes();
+        nodes.retain(|node| nemesis.target.may_hit(&KILL, *node));
+        if let Ok(kill) = nemesis
+            .start(PlacedFault::on(KILL, &nodes).because(FINAL_RESTART))
+            .await
+        {
+            let _ = nemesis.prove(&kill, &self.watch(), PROOF_WITHIN).await;
         }
-        let restarted = target.stop(&kill, &nodes).await;
-        record(NemesisAction::Stop, "");
-        restarted
+        Ok(())
     }
 }

@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
+use tribunal_env::{Clock as _, Env as _};
 use tribunal_history::{Phase, Schedule};
+use tribunal_nemesis::Nemesis;
 use tribunal_nemesis::drive::{NemesisResult, drive};
 use tribunal_nemesis::walk::{WalkLink, WalkResult};
-use tribunal_workload::Recorder as _;
 use tribunal_world::World;
 
-use super::{ClientState, POLL_INTERVAL, PhaseRunner, UsedKeys, join_tasks};
+use super::{PhaseRunner, RunNemesis, RunWorker, UsedKeys, join_tasks};
 use crate::checks::follower_reads::FollowerReads;
 use crate::checks::observations::Observations;
 use crate::config::capabilities::ReplicaComparison;
@@ -33,7 +33,7 @@ impl<W: World> PhaseRunner<'_, W> {
     /// Clients work while the nemesis follows its schedule; then every fault is undone.
     pub(super) async fn run_safety_phase(
         &self,
-        mut clients: Vec<ClientState<W::Env, W::Client>>,
+        mut clients: Vec<RunWorker<W>>,
         schedule: &Schedule,
         seen: &mut Observations,
     ) -> SafetyPhase {
@@ -55,15 +55,14 @@ impl<W: World> PhaseRunner<'_, W> {
 
         let began = self.recorder.elapsed();
         let mut tasks = Vec::new();
-        for (number, mut state) in (0..).zip(clients) {
-            state.stop = Arc::clone(is_over.as_ref().unwrap_or(self.ends_workload));
+        for (number, mut worker) in (0..).zip(clients) {
+            worker.stop = Arc::clone(is_over.as_ref().unwrap_or(self.ends_workload));
             let is_quiet = Arc::clone(&is_quiet);
             let load = self.load.clone();
             tasks.push(self.world.spawn(number, async move {
-                let (worker, generator) = state.worker_and_generator();
                 let must_wait = |load: &Arc<LoadControl>| load.is_paused() || !load.has_spare_rate();
                 let is_paused = || is_quiet.load(Ordering::Relaxed) || load.as_ref().is_some_and(must_wait);
-                tribunal_workload::drive::work(worker, generator, limit, is_paused).await
+                tribunal_workload::drive::work(&mut worker, limit, is_paused).await
             }));
         }
 
@@ -73,28 +72,16 @@ impl<W: World> PhaseRunner<'_, W> {
         let comparison = compares_continuously.then(|| self.monitor_replicas(&workload_done));
         let readers = self.start_follower_readers(&workload_done);
 
-        let mut target = self.world.target();
-        let env = self.world.env();
+        let mut nemesis = Nemesis::new(self.world.env().clone(), self.world.target(), self.recorder.clone());
         let observer = RunObserver {
             recorder: self.recorder,
             progress: self.progress,
         };
-        let link = WalkLink::new(&observer, self.walk_rules(&target));
+        let link = WalkLink::new(&observer, self.walk_rules(&nemesis.target));
         let faults_and_workload = async {
             let nemesis_result = match &is_over {
-                Some(is_over) => self.run_adaptive_nemesis(&mut target, schedule, &link, is_over).await,
-                None => {
-                    drive(
-                        env,
-                        &mut target,
-                        self.recorder,
-                        (schedule, None),
-                        None,
-                        limit,
-                        self.ends_workload,
-                    )
-                    .await
-                }
+                Some(is_over) => self.run_adaptive_nemesis(&mut nemesis, schedule, &link, is_over).await,
+                None => drive(&mut nemesis, (schedule, None), None, limit, self.ends_workload).await,
             };
 
             let clients_stopped = if is_open_ended {
@@ -150,7 +137,7 @@ impl<W: World> PhaseRunner<'_, W> {
     /// Follows the schedule at the pace of the store, and sets `is_over` at the extended time limit.
     async fn run_adaptive_nemesis(
         &self,
-        target: &mut W::Target,
+        nemesis: &mut RunNemesis<W>,
         schedule: &Schedule,
         link: &WalkLink<'_>,
         is_over: &AtomicBool,
@@ -172,9 +159,7 @@ impl<W: World> PhaseRunner<'_, W> {
                 .adaptive_timing
                 .map(|bounds| bounds.to_adaptive_timing(&observer));
             let nemesis_result = drive(
-                env,
-                target,
-                recorder,
+                nemesis,
                 (schedule, timing.as_mut()),
                 self.gives_orders().then_some(link),
                 limit,
@@ -189,9 +174,8 @@ impl<W: World> PhaseRunner<'_, W> {
         };
 
         let stop_clients = async {
-            while !self.has_workload_ended() && end.get().is_none_or(|end| env.clock().monotonic() < *end) {
-                <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
-            }
+            let has_ended = || end.get().is_some_and(|end| env.clock().monotonic() >= *end);
+            let _ = self.workload_watch().until(Duration::MAX, has_ended).await;
             is_over.store(true, Ordering::SeqCst);
         };
 
@@ -199,17 +183,18 @@ impl<W: World> PhaseRunner<'_, W> {
     }
 
     /// Performs the workload's setup operations. If one does not succeed, the run ends with a harness error.
-    async fn run_workload_setup(&self, state: &mut ClientState<W::Env, W::Client>, seen: &mut Observations) {
-        if state.generator.setup().is_empty() {
+    async fn run_workload_setup(&self, worker: &mut RunWorker<W>, seen: &mut Observations) {
+        if worker.generator.setup().is_empty() {
             return;
         }
 
-        let (mut worker, generator) = state.worker_and_generator();
         // An indeterminate operation retires its process, so the setup has one of its own.
-        worker.process = worker.recorder.new_process();
-
+        let own = worker.process.take();
         let bound = self.spec.checks.liveness_bound;
-        if let Err(function) = tribunal_workload::drive::set_up(worker, generator, bound).await
+        let result = tribunal_workload::drive::set_up(worker, bound).await;
+        worker.process = own;
+
+        if let Err(function) = result
             && !self.stop.swap(true, Ordering::SeqCst)
         {
             self.ends_workload.store(true, Ordering::SeqCst);

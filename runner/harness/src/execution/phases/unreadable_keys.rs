@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::NodeId;
+use tribunal_workload::NodeReads;
 use tribunal_workload::definition::ReadResult;
-use tribunal_workload::{NodeReads, Recorder as _};
 use tribunal_world::World;
 
 use super::{PhaseRunner, join_tasks};
@@ -34,21 +34,20 @@ impl<W: World> PhaseRunner<'_, W> {
             .zip(&*reads)
             .filter(|(_, node)| !node.unread.is_empty() && !node.read.is_empty());
         let (mut clients, doubtful): (Vec<_>, Vec<_>) = doubtful
-            .map(|(number, node)| (self.new_client_state(node.node, number), node))
+            .map(|(number, node)| (self.new_worker(node.node, number), node))
             .unzip();
         self.start_clients(&mut clients).await;
 
         let bound = self.spec.config.op_timeout() * 2;
-        let tasks = clients.into_iter().zip(doubtful).map(|(mut state, earlier)| {
+        let tasks = clients.into_iter().zip(doubtful).map(|(mut worker, earlier)| {
             let node = earlier.node;
             let control = BTreeSet::from_iter(earlier.read.first().cloned());
             let missing = BTreeSet::from_iter(earlier.unread.iter().take(KEYS_MAX).cloned());
-            self.world.spawn(state.lane.index, async move {
+            self.world.spawn(worker.lane.index, async move {
                 let mut rounds = Vec::new();
                 for keys in [&control, &missing, &control] {
-                    state.process = state.recorder.new_process();
-                    let (worker, generator) = state.worker_and_generator();
-                    rounds.push(tribunal_workload::final_reads(worker, generator, keys, bound).await);
+                    worker.retire_process();
+                    rounds.push(tribunal_workload::final_reads(&mut worker, keys, bound).await);
                 }
                 let again = rounds.remove(1);
                 (node, again, rounds.iter().all(|control| control.unread.is_empty()))

@@ -5,22 +5,22 @@
 //! counts acknowledged writes, and runs the system's own commands. Each step begins and ends with all nodes up.
 //!
 //! A crash test records a tour, and `--trigger tour` performs one in a live run. Each has its own [`TourHost`].
-#![expect(clippy::disallowed_methods, reason = "a tour follows real processes in real time")]
 
 mod steps;
 #[cfg(test)]
 mod tests;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::{Fault, NodeId};
-use tribunal_nemesis::Effect;
+use tribunal_nemesis::{Effect, Waited};
 use tribunal_world_process::ClusterTarget;
 
 pub(crate) use self::steps::ReplicaRoles;
 pub use self::steps::TourStep;
 use crate::config::spec::RunSpec;
+use crate::support::waiting::watch;
 
 /// Interval between checks of a condition that a step waits for.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -83,14 +83,13 @@ pub async fn perform_fault<H: TourHost + ?Sized>(
     within: Duration,
 ) -> StepResult<H> {
     let mut effect = host.start_fault(fault, nodes).await;
-    let began = Instant::now();
-    while effect.is_ok()
-        && let Effect::NotYet(reason) = host.effect(fault, nodes).await
-    {
-        if began.elapsed() >= within {
+    if effect.is_ok() {
+        // The host drops this future when its test is over.
+        let watch = watch(POLL_INTERVAL, || false).slowing_to(10 * POLL_INTERVAL);
+        let look = async || host.effect(fault, nodes).await.into_result();
+        if let Waited::Missed(reason) = watch.retry(within, look).await {
             effect = Err(NoEffectReason(reason));
         }
-        tokio::time::sleep((began.elapsed() / 10).clamp(POLL_INTERVAL, 10 * POLL_INTERVAL)).await;
     }
     host.stop_fault(fault, nodes).await?;
     Ok(effect)

@@ -1,4 +1,5 @@
 //! The steps of the tour.
+#![expect(clippy::disallowed_methods, reason = "a tour follows real processes in real time")]
 
 use std::time::Duration;
 
@@ -7,11 +8,11 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use tokio::time::sleep;
 use tribunal_history::fault::Injected;
-use tribunal_history::{Direction, Fault, FaultKind, NodeId, Select};
+use tribunal_history::{Fault, FaultKind, NodeId, Select};
 use tribunal_nemesis::{FaultContext, Target, fault_name};
 
 use super::{NoEffectReason, POLL_INTERVAL, StepResult, Tour, TourHost, perform_fault};
-use crate::config::nemesis::trigger_set::KILL;
+use crate::config::nemesis::trigger_set::{ISOLATE, KILL};
 use crate::config::spec::RunSpec;
 
 /// The numbers of writes that a node misses. Stores commonly keep some hundred entries in memory for a late follower.
@@ -20,11 +21,6 @@ const LONG_LAG: u64 = 700;
 
 /// Time for a store to react: to notice that it has no quorum, or to finish work in the background.
 const REACTION_TIME: Duration = Duration::from_millis(700);
-
-const ISOLATE: Fault = Fault::Isolate {
-    select: Select::All,
-    direction: Direction::Both,
-};
 
 const REPLACE: Fault = Fault::MemberReplace { select: Select::All };
 

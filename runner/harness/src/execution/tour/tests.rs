@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use rand::SeedableRng as _;
 use tribunal_history::FaultKind;
-use tribunal_nemesis::{FaultError, Target};
+use tribunal_nemesis::{FaultError, Permit, Target};
 
 use super::*;
 use crate::config::capabilities::Leadership;
@@ -102,7 +102,7 @@ impl Target for ModelStore {
         lock(&self.0).leader
     }
 
-    async fn start(&mut self, _: &Fault, _: &[NodeId]) -> Result<(), FaultError> {
+    async fn start(&mut self, _: &Fault, _: &[NodeId], _: Permit) -> Result<(), FaultError> {
         unreachable!("faults go through the host")
     }
 

@@ -21,6 +21,7 @@ use crate::config::nemesis::trigger_set::KILL;
 use crate::execution::bursts::LoadControl;
 use crate::execution::recorder::Recorder;
 use crate::execution::tour::{NoEffectReason, POLL_INTERVAL, ReplicaRoles, Tour, TourHost, TourStep};
+use crate::support::waiting::watch;
 
 /// Time after which a step goes on with fewer writes than it has asked for.
 const WRITING_TIME_MAX: Duration = Duration::from_secs(3);
@@ -166,13 +167,12 @@ impl<'a> LiveTourHost<'a> {
         let Ok(_) = self.write(WRITES_MIN).await;
     }
 
-    /// Waits for a condition, and returns false if the patience ends first.
+    /// Waits for a condition, and returns false if the patience ends first. The tour is dropped when the run ends.
     async fn wait_until(&self, condition: impl Fn() -> bool) -> bool {
-        let began = Instant::now();
-        while !condition() && began.elapsed() < self.patience {
-            sleep(POLL_INTERVAL).await;
-        }
-        condition()
+        watch(POLL_INTERVAL, || false)
+            .until(self.patience, condition)
+            .await
+            .is_met()
     }
 
     fn find_active_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Option<Arc<RequestedFault>> {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use tribunal_history::fault::FaultRole;
 use tribunal_history::{Fault, Incarnation, NemesisAction, NodeId};
 use tribunal_nemesis::NemesisRecorder as _;
 use tribunal_world_process::Harness;
@@ -232,7 +233,7 @@ impl StallState {
         let Some(trigger) = self.config.triggers.get(index) else {
             return;
         };
-        let step = self.recorder.next_unscheduled_step_number();
+        let step = self.recorder.new_step(FaultRole::Whole);
         let event = format!("{} on {}", held.operation, armed.node);
         let proof = format!("{event}: the call waits while the node's other threads go on");
         self.recorder

@@ -3,7 +3,6 @@
 //! A partition lasts until a node serves, or until none has for the whole bound. A schedule could not do that: a fault that
 //! ends sooner hides a permanent outage, and one that always lasts that long leaves time for few others.
 
-mod links;
 mod shapes;
 
 use std::cell::RefCell;
@@ -17,21 +16,29 @@ use futures_util::future::{join, join_all};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_env::{AsyncRuntime as _, Env};
-use tribunal_history::{Direction, Fault, NodeId, Select};
-use tribunal_nemesis::{FaultContext, FaultError, Target as _};
-use tribunal_workload::{Client as _, Recorder as _, Worker};
+use tribunal_history::fault::Injected;
+use tribunal_history::{Fault, NodeId, Select};
+use tribunal_nemesis::links::CUT;
+use tribunal_nemesis::{FaultError, PlacedFault, Target as _, Waited};
 use tribunal_world::World;
 use tribunal_world_process::Cluster;
 
-use self::links::CutLinks;
 use self::shapes::Shape;
-use super::{ClientState, POLL_INTERVAL, PhaseRunner};
+use super::{POLL_INTERVAL, PhaseRunner, RunNemesis, RunWorker};
 use crate::checks::observations::Observations;
 use crate::checks::partial_partitions::{MissingService, PartialPartition, PartitionRound};
+use crate::config::nemesis::trigger_set::ISOLATE;
 use crate::support::nanos;
 
-/// The step before the first partition: far above those of a schedule, and not one of a walk or a quorum probe.
-const STEP_MIN: u32 = 499_000_000;
+/// The one fault that cuts all the links of a partition. They are named by the nodes that it is applied to.
+const CUT_LINKS: Fault = Fault::DirectedLink {
+    from: Select::All,
+    to: Select::All,
+    effect: CUT,
+};
+
+/// A search for the effect may inspect the sockets of all nodes.
+const EFFECT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The pause of a client that has been served.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -39,15 +46,13 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// Limits the time that a run loses if its partitions never take effect.
 const LONG_HOLDS_MAX: usize = 3;
 
-type Client<W> = ClientState<<W as World>::Env, <W as World>::Client>;
-
 struct Partitioner<'a, W: World> {
     run: &'a PhaseRunner<'a, W>,
-    target: W::Target,
+    nemesis: &'a mut RunNemesis<W>,
     voters: Vec<NodeId>,
     /// One at each node.
-    clients: Vec<Client<W>>,
-    rounds: Vec<PartitionRound>,
+    clients: Vec<RunWorker<W>>,
+    rounds: &'a mut Vec<PartitionRound>,
 }
 
 /// The times at which some node has completed a write and a read, since the links last changed.
@@ -79,41 +84,40 @@ impl<W: World> PhaseRunner<'_, W> {
         self.progress.phase("partitions", "injecting partial partitions");
         let mut clients = Vec::new();
         for (number, node) in (self.spec.first_partial_partition_client()..).zip(self.world.nodes()) {
-            let mut state = self.new_client_state(node, number);
-            // A routed client might wait for the old leader, and an operation that shrinking skips would count as served.
-            state.client.stay_at_node();
-            state.kept = None;
-            clients.push(state);
+            let mut worker = self.new_pinned_worker(node, number);
+            // An operation that shrinking skips would count as served.
+            worker.kept = None;
+            clients.push(worker);
         }
         self.start_clients(&mut clients).await;
 
-        let mut partitioner = Partitioner {
-            run: self,
-            target: self.world.target(),
-            voters,
-            clients,
-            rounds: Vec::new(),
+        let mut rounds = Vec::new();
+        let try_all_shapes = async |nemesis: &mut _| {
+            let mut partitioner = Partitioner {
+                run: self,
+                nemesis,
+                voters,
+                clients,
+                rounds: &mut rounds,
+            };
+            partitioner.try_all_shapes().await
         };
-        if let Err(error) = partitioner.try_all_shapes().await {
-            seen.harness_errors
-                .push(format!("a partial partition could not be injected or undone: {error}"));
-        }
-        partitioner.rounds
+        self.with_nemesis("a partial partition", self.world.target(), seen, try_all_shapes)
+            .await;
+        rounds
     }
 
     /// Writes and reads through one node until `is_over` is set.
-    async fn request_service(&self, state: &mut Client<W>, is_over: &Arc<AtomicBool>, seen: &RefCell<ServiceTimeline>) {
+    async fn request_service(
+        &self,
+        worker: &mut RunWorker<W>,
+        is_over: &Arc<AtomicBool>,
+        seen: &RefCell<ServiceTimeline>,
+    ) {
+        worker.stop = Arc::clone(is_over);
         while !is_over.load(Ordering::SeqCst) {
-            // An earlier operation of this client may still be open.
-            state.process = state.recorder.new_process();
-            let (worker, generator) = state.worker_and_generator();
-            let worker = Worker {
-                stop: is_over,
-                ..worker
-            };
-
             let began = self.recorder.elapsed();
-            let progress = tribunal_workload::liveness(worker, generator, self.spec.partial_partition_bound()).await;
+            let progress = tribunal_workload::liveness(worker, self.spec.partial_partition_bound()).await;
             if progress.read_after.is_some() && !is_over.load(Ordering::SeqCst) {
                 let mut seen = seen.borrow_mut();
                 let now = self.recorder.elapsed();
@@ -141,7 +145,12 @@ impl<W: World> Partitioner<'_, W> {
         };
 
         for (turn, shape) in Shape::ALL.into_iter().enumerate() {
-            let leader = self.target.leader().await.filter(|node| self.voters.contains(node));
+            let leader = self
+                .nemesis
+                .target
+                .leader()
+                .await
+                .filter(|node| self.voters.contains(node));
             let centers = match leader {
                 Some(leader) => vec![leader],
                 None if shape.must_hit_leader() => self.voters.clone(),
@@ -152,11 +161,11 @@ impl<W: World> Partitioner<'_, W> {
                     leader,
                     ..shape.draw(&self.voters, center, rng)
                 };
-                if !self.is_allowed(&partition) {
+                if !self.run.may_hit(&ISOLATE, &partition.outsiders, &self.voters, leader) {
                     continue;
                 }
 
-                let hold = pending_long_hold(spec.partial_partition_long_hold(), &self.rounds);
+                let hold = pending_long_hold(spec.partial_partition_long_hold(), self.rounds);
                 let hold = hold.unwrap_or(spec.partial_partition_hold());
 
                 // The next partition needs to know the leader that results from the end of this one.
@@ -170,55 +179,54 @@ impl<W: World> Partitioner<'_, W> {
         Ok(())
     }
 
-    /// Returns true if the run may isolate the outsiders.
-    fn is_allowed(&self, partition: &PartialPartition) -> bool {
-        let nodes = &partition.outsiders;
-        let isolation = Fault::Isolate {
-            select: Select::Nodes { nodes: nodes.clone() },
-            direction: Direction::Both,
-        };
-        let context = FaultContext::new(&self.voters, partition.leader, &[]);
-        let mut exclusions = self.run.spec.nemesis.exclusions.iter();
-        nodes.iter().all(|node| self.target.may_hit(&isolation, *node))
-            && !exclusions.any(|exclusion| exclusion.forbids(&isolation, nodes, context))
-    }
-
     /// Cuts the links until a node has served a request that began after `hold`. Returns false if none has served for the
     /// whole bound, or if the run was stopped.
     async fn observe(&mut self, partition: PartialPartition, hold: Duration) -> Result<bool, FaultError> {
         let Self {
-            run, target, clients, ..
+            run, nemesis, clients, ..
         } = self;
-        let step = STEP_MIN + self.rounds.len() as u32;
-        let mut links = CutLinks::start(target, run.recorder, &partition, step).await?;
+        let ends = Vec::from_iter(partition.cut.iter().flat_map(|(from, to)| [*from, *to]));
+        let mut cut = None;
+        if !ends.is_empty() {
+            let placed =
+                PlacedFault::new(CUT_LINKS, ends).shown_as(Injected::PartialPartition, partition.outsiders.clone());
+            cut = Some(nemesis.start(placed.because(partition.to_string())).await?);
+        }
 
         let began = run.recorder.elapsed();
         let timeline = RefCell::new(ServiceTimeline::starting_at(began));
         let is_over = Arc::default();
         let requests = clients
             .iter_mut()
-            .map(|state| run.request_service(state, &is_over, &timeline));
+            .map(|worker| run.request_service(worker, &is_over, &timeline));
 
         let mut duration = Duration::ZERO;
         let supervise = async {
             let bound = run.spec.partial_partition_bound();
-            let has_served = loop {
-                <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
-                links.look_for_effect().await;
+            let mut next_look = began;
+            let has_ended = async || {
+                if let Some(cut) = cut.as_ref().filter(|_| run.recorder.elapsed() >= next_look) {
+                    next_look = run.recorder.elapsed() + EFFECT_INTERVAL;
+                    nemesis.look_for_proof(cut).await;
+                }
 
+                // The bound applies to one outage, and not to the whole wait.
                 let mut timeline = timeline.borrow_mut();
                 timeline.extend_outage(run.recorder.elapsed());
-                if run.has_workload_ended() || timeline.longest_outage.end - timeline.longest_outage.start >= bound {
-                    break false;
-                } else if timeline.last_begun >= Some(began + hold) {
-                    break true;
+                if timeline.longest_outage.end - timeline.longest_outage.start >= bound {
+                    return Ok(false);
                 }
+                (timeline.last_begun >= Some(began + hold)).then_some(true).ok_or(())
             };
+
+            // The requests get a turn before the first look.
+            <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
+            let has_served = run.workload_watch().retry(Duration::MAX, has_ended).await == Waited::Met(true);
             is_over.store(true, Ordering::SeqCst);
             duration = run.recorder.elapsed() - began;
-            links.stop().await.map(|is_confirmed| (has_served, is_confirmed))
+            nemesis.undo_all().await.map(|()| has_served)
         };
-        let (has_served, is_confirmed) = join(supervise, join_all(requests)).await.0?;
+        let has_served = join(supervise, join_all(requests)).await.0?;
 
         // A partition that was interrupted has shown nothing.
         if has_served || !run.has_workload_ended() {
@@ -226,7 +234,7 @@ impl<W: World> Partitioner<'_, W> {
             let outage = &timeline.longest_outage;
             self.rounds.push(PartitionRound {
                 partition,
-                is_confirmed,
+                is_confirmed: cut.is_some_and(|cut| cut.is_proved()),
                 duration,
                 missing: timeline.missing_service(self.voters.len()),
                 longest_outage_ns: nanos(outage.start)..nanos(outage.end),

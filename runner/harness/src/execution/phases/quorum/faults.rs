@@ -1,81 +1,67 @@
 //! Disables nodes for a probe, and confirms that from their hosts and disks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tribunal_env::AsyncRuntime as _;
-use tribunal_history::fault::{FaultRole, Injected};
-use tribunal_history::{Direction, DiskEffect, Fault, NemesisAction, NodeId, Select};
-use tribunal_nemesis::{Effect, FaultContext, FaultError, NemesisRecorder as _, Target as _};
+use tribunal_history::{DiskEffect, Fault, FaultKind, NodeId, Select};
+use tribunal_nemesis::{Effect, FaultError, FaultHandle, Nemesis, Permit, PlacedFault, Target, Waited};
 use tribunal_world::World;
 use tribunal_world_process::cluster::observer::{Control, DiskProgress, SyncActivity, SyncGate};
-use tribunal_world_process::{Cluster, ToolRuntime};
+use tribunal_world_process::{Cluster, ClusterTarget};
 
 use super::{PhaseRunner, without};
 use crate::checks::quorum::{Means, Obstacle};
+use crate::config::nemesis::trigger_set::{ISOLATE, PAUSE};
 
 /// Short, because a leader without its followers may soon step down.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(20);
-
 /// The wait for traffic on a cut link, or for a store to flush its own buffers.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(3);
+
+/// Stands for held syncs, since it is the closest fault that exclusions and roles know.
+const HOLD_SYNCS: Fault = Fault::Disk {
+    select: Select::All,
+    effect: DiskEffect::SlowSync { min_ms: 0, max_ms: 0 },
+};
+
+fn fault_of(means: Means) -> Fault {
+    match means {
+        Means::Pause => PAUSE,
+        Means::Cut => ISOLATE,
+        Means::HoldSyncs => HOLD_SYNCS,
+    }
+}
+
+fn means_of(fault: &Fault) -> Means {
+    match fault.kind() {
+        FaultKind::Pause => Means::Pause,
+        FaultKind::Isolate => Means::Cut,
+        _ => Means::HoldSyncs,
+    }
+}
 
 pub(super) struct ProbeFaults<'a, W: World> {
     run: &'a PhaseRunner<'a, W>,
     cluster: &'a Cluster,
     voters: Vec<NodeId>,
-    last_step: u32,
-    /// The failures to undo a fault.
-    pub errors: Vec<FaultError>,
-}
-
-pub(super) struct ActiveFault {
-    step: u32,
-    means: Means,
-    disabled: Vec<NodeId>,
-}
-
-impl ActiveFault {
-    /// Returns the faults of the cluster that it consists of.
-    fn parts(&self) -> Vec<(Fault, &[NodeId])> {
-        let size = match self.means {
-            Means::Pause => self.disabled.len().max(1),
-            // Nodes that are isolated together may still reach each other.
-            Means::Cut => 1,
-            Means::HoldSyncs => return Vec::new(),
-        };
-        self.disabled
-            .chunks(size)
-            .map(|nodes| (closest_fault(self.means, nodes), nodes))
-            .collect()
-    }
-}
-
-fn closest_fault(means: Means, nodes: &[NodeId]) -> Fault {
-    let select = Select::Nodes { nodes: nodes.to_vec() };
-    match means {
-        Means::Pause => Fault::Pause { select },
-        Means::Cut => Fault::Isolate {
-            select,
-            direction: Direction::Both,
-        },
-        Means::HoldSyncs => Fault::Disk {
-            select,
-            effect: DiskEffect::SlowSync { min_ms: 0, max_ms: 0 },
-        },
-    }
+    nemesis: &'a mut Nemesis<W::Env, ProbeTarget>,
+    /// The first failure to undo a fault.
+    pub undone: Result<(), FaultError>,
 }
 
 impl<'a, W: World> ProbeFaults<'a, W> {
-    pub(crate) fn new(run: &'a PhaseRunner<'a, W>, cluster: &'a Cluster) -> Self {
+    pub(crate) fn new(
+        run: &'a PhaseRunner<'a, W>,
+        cluster: &'a Cluster,
+        nemesis: &'a mut Nemesis<W::Env, ProbeTarget>,
+    ) -> Self {
         Self {
             run,
             cluster,
             voters: cluster.voters(),
-            last_step: FaultRole::QuorumProbe.step(0),
-            errors: Vec::new(),
+            nemesis,
+            undone: Ok(()),
         }
     }
 
@@ -87,22 +73,12 @@ impl<'a, W: World> ProbeFaults<'a, W> {
 
     fn allows(&self, means: Means, disabled: &[NodeId], leader: Option<NodeId>) -> bool {
         let spec = self.run.spec;
-        let target = self.run.world.target();
-        let fault = closest_fault(means, disabled);
-        let context = FaultContext::new(&self.voters, leader, &[]);
-        let is_possible = match means {
-            Means::HoldSyncs => true,
+        match means {
+            Means::HoldSyncs => self.run.may_hit(&HOLD_SYNCS, disabled, &self.voters, leader),
             // A client program may itself write to several nodes, which no cut prevents.
             Means::Cut if !spec.has_cheap_clients() && spec.system.built_in_client.is_none() => false,
-            Means::Pause | Means::Cut => target.abilities().contains(&fault.kind()),
-        };
-        is_possible
-            && disabled.iter().all(|node| target.may_hit(&fault, *node))
-            && !spec
-                .nemesis
-                .exclusions
-                .iter()
-                .any(|one| one.forbids(&fault, disabled, context))
+            Means::Pause | Means::Cut => self.run.may_inject(&fault_of(means), disabled, &self.voters, leader),
+        }
     }
 
     /// Disables all other voters, and returns once that is confirmed.
@@ -111,71 +87,47 @@ impl<'a, W: World> ProbeFaults<'a, W> {
         means: Means,
         able: &[NodeId],
         leader: Option<NodeId>,
-    ) -> Result<ActiveFault, Obstacle> {
+    ) -> Result<FaultHandle, Obstacle> {
         let disabled = without(&self.voters, able);
         if !self.allows(means, &disabled, leader) {
             return Err(Obstacle::Forbidden);
         }
 
-        self.last_step += 1;
-        let fault = ActiveFault {
-            step: self.last_step,
-            means,
-            disabled,
-        };
-        self.record(&fault, NemesisAction::Start, "");
-        if let Err(FaultError(reason)) = self.apply(&fault).await {
-            self.record(&fault, NemesisAction::NoEffect, &reason);
-            self.stop(&fault).await;
-            return Err(Obstacle::Unconfirmed(reason));
-        }
-        self.record(&fault, NemesisAction::Effective, means.describe());
-        Ok(fault)
-    }
-
-    async fn apply(&self, fault: &ActiveFault) -> Result<(), FaultError> {
-        let mut target = self.cluster.target();
-        for (part, nodes) in fault.parts() {
-            target.start(&part, nodes).await?;
-            self.retry(CONFIRMED_WITHIN, async || proved(target.onset(&part, nodes).await))
-                .await?;
-        }
-
-        // The able nodes get an open gate, which only watches them.
-        for (node, disk) in self.disks(fault) {
-            let gate = SyncGate {
-                id: fault.step,
-                is_closed: fault.disabled.contains(&node),
-            };
-            disk.set_sync_gate(Some(gate)).map_err(disk_error(node))?;
-        }
-        self.retry(CONFIRMED_WITHIN, async || self.read_disks(fault).map(drop))
-            .await
+        let placed = PlacedFault::on(fault_of(means), &disabled).in_probe();
+        let watch = self.run.watch().every(POLL_INTERVAL);
+        self.nemesis.inject(placed, &watch).await.map_err(unconfirmed)
     }
 
     /// Looks for a way around a fault that has not prevented an acknowledgment. Returns what each disk has done so far.
-    pub(crate) async fn verify(&self, fault: &ActiveFault) -> Result<BTreeMap<NodeId, DiskProgress>, Obstacle> {
-        let unconfirmed = |FaultError(reason)| Obstacle::Unconfirmed(reason);
-        let at_response = self.read_disks(fault).map_err(unconfirmed)?;
+    pub(crate) async fn verify(&self, handle: &FaultHandle) -> Result<BTreeMap<NodeId, DiskProgress>, Obstacle> {
+        let fault = handle.fault();
+        let read_disks = || self.nemesis.target.read_disks(fault).map_err(unconfirmed);
+        let at_response = read_disks()?;
 
         let mut target = self.cluster.target();
-        for (part, nodes) in fault.parts() {
-            let effect = self.retry(ACTIVE_WITHIN, async || proved(target.effect(&part, nodes).await));
-            effect.await.map_err(unconfirmed)?;
+        for nodes in parts(fault, handle.nodes()) {
+            let effect = async || {
+                target
+                    .effect(fault, nodes)
+                    .await
+                    .into_result()
+                    .map_err(Obstacle::Unconfirmed)
+            };
+            self.confirm(effect).await?;
         }
 
-        if fault.means == Means::HoldSyncs {
+        if means_of(fault) == Means::HoldSyncs {
             if let Some(path) = self.cluster.files_outside_data().pop_first() {
                 return Err(Obstacle::FileOutsideData(path));
             }
-            let uses_disks = async || match self.read_disks(fault).map_err(unconfirmed)? {
+            let uses_disks = async || match read_disks()? {
                 disks if disks.values().all(|disk| disk.progress == DiskProgress::Unchanged) => {
                     Err(Obstacle::DataUnchanged)
                 }
                 disks if disks.values().all(|disk| !disk.has_ever_synced) => Err(Obstacle::NeverSynced),
                 _ => Ok(()),
             };
-            self.retry(ACTIVE_WITHIN, uses_disks).await?;
+            self.confirm(uses_disks).await?;
         }
         Ok(at_response
             .into_iter()
@@ -183,59 +135,145 @@ impl<'a, W: World> ProbeFaults<'a, W> {
             .collect())
     }
 
-    pub(crate) async fn stop(&mut self, fault: &ActiveFault) {
-        self.record(fault, NemesisAction::Stop, "");
-        for (part, nodes) in fault.parts() {
-            self.errors.extend(self.cluster.target().stop(&part, nodes).await.err());
+    pub(crate) async fn stop(&mut self, handle: &FaultHandle) {
+        let undone = self.nemesis.undo(handle).await;
+        self.undone = self.undone.clone().and(undone);
+    }
+
+    async fn confirm(&self, attempt: impl AsyncFnMut() -> Result<(), Obstacle>) -> Result<(), Obstacle> {
+        match self
+            .run
+            .watch()
+            .every(POLL_INTERVAL)
+            .retry(ACTIVE_WITHIN, attempt)
+            .await
+        {
+            Waited::Met(()) => Ok(()),
+            Waited::Missed(obstacle) => Err(obstacle),
+            Waited::Blind => Err(Obstacle::Unconfirmed("the run ended first".to_owned())),
         }
-        for (node, disk) in self.disks(fault) {
-            self.errors.extend(disk.set_sync_gate(None).err().map(disk_error(node)));
-        }
-    }
-
-    fn disks(&self, fault: &ActiveFault) -> Vec<(NodeId, Control)> {
-        let observer = self.cluster.observer();
-        let watched = self.voters.iter().filter(|_| fault.means == Means::HoldSyncs);
-        watched
-            .map(|node| (*node, observer.disk(*node).expect("a run that holds syncs has disks")))
-            .collect()
-    }
-
-    fn read_disks(&self, fault: &ActiveFault) -> Result<BTreeMap<NodeId, SyncActivity>, FaultError> {
-        let reports = self.disks(fault).into_iter().map(|(node, disk)| {
-            let activity = disk.sync_activity(fault.step).map_err(disk_error(node))?;
-            Ok((
-                node,
-                activity.ok_or_else(|| FaultError(format!("the disk of {node} does not respond")))?,
-            ))
-        });
-        reports.collect()
-    }
-
-    async fn retry<E>(&self, within: Duration, mut attempt: impl AsyncFnMut() -> Result<(), E>) -> Result<(), E> {
-        let until = self.run.recorder.elapsed() + within;
-        loop {
-            let result = attempt().await;
-            if result.is_ok() || self.run.is_stopped() || self.run.recorder.elapsed() >= until {
-                return result;
-            }
-            ToolRuntime::sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    fn record(&self, fault: &ActiveFault, action: NemesisAction, detail: &str) {
-        let probe = Injected::QuorumProbe.to_fault();
-        self.run
-            .recorder
-            .nemesis(fault.step, action, &probe, &fault.disabled, detail);
     }
 }
 
-fn proved(effect: Effect) -> Result<(), FaultError> {
-    match effect {
-        Effect::Proved(_) => Ok(()),
-        Effect::NotYet(reason) => Err(FaultError(reason)),
+/// A cluster whose faults are those of the probes. A fault counts as proved as soon as it acts on all that follows, since
+/// the writes must be sent at once.
+pub(super) struct ProbeTarget {
+    cluster: ClusterTarget,
+    /// The disks of the voters, if they can hold syncs.
+    disks: Vec<(NodeId, Control)>,
+    /// The ID of the latest gate, which tells its reports from earlier ones.
+    gate: u32,
+}
+
+impl ProbeTarget {
+    pub(crate) fn new(cluster: &Cluster, can_hold_syncs: bool) -> Self {
+        let observer = cluster.observer();
+        let disk = |node| (node, observer.disk(node).expect("a run that holds syncs has disks"));
+        Self {
+            cluster: cluster.target(),
+            disks: cluster
+                .voters()
+                .into_iter()
+                .filter(|_| can_hold_syncs)
+                .map(disk)
+                .collect(),
+            gate: 0,
+        }
     }
+
+    fn disks_of(&self, fault: &Fault) -> &[(NodeId, Control)] {
+        match means_of(fault) {
+            Means::HoldSyncs => &self.disks,
+            Means::Pause | Means::Cut => &[],
+        }
+    }
+
+    fn read_disks(&self, fault: &Fault) -> Result<BTreeMap<NodeId, SyncActivity>, FaultError> {
+        let reports = self.disks_of(fault).iter().map(|(node, disk)| {
+            let activity = disk.sync_activity(self.gate).map_err(disk_error(*node))?;
+            let activity = activity.ok_or_else(|| FaultError(format!("the disk of {node} does not respond")))?;
+            Ok((*node, activity))
+        });
+        reports.collect()
+    }
+}
+
+impl Target for ProbeTarget {
+    fn nodes(&self) -> Vec<NodeId> {
+        self.cluster.nodes()
+    }
+
+    fn abilities(&self) -> BTreeSet<FaultKind> {
+        self.cluster.abilities()
+    }
+
+    fn fault_timeout(&self) -> Duration {
+        // A system file's command may run once for each node.
+        self.cluster.fault_timeout() * self.nodes().len() as u32
+    }
+
+    async fn leader(&mut self) -> Option<NodeId> {
+        self.cluster.leader().await
+    }
+
+    async fn start(&mut self, fault: &Fault, disabled: &[NodeId], permit: Permit) -> Result<(), FaultError> {
+        for nodes in parts(fault, disabled) {
+            self.cluster.start(fault, nodes, permit).await?;
+        }
+
+        // The able nodes get an open gate, which only watches them.
+        self.gate += 1;
+        for (node, disk) in self.disks_of(fault) {
+            let gate = SyncGate {
+                id: self.gate,
+                is_closed: disabled.contains(node),
+            };
+            disk.set_sync_gate(Some(gate)).map_err(disk_error(*node))?;
+        }
+        Ok(())
+    }
+
+    async fn effect(&mut self, fault: &Fault, disabled: &[NodeId]) -> Effect {
+        for nodes in parts(fault, disabled) {
+            if let not_yet @ Effect::NotYet(_) = self.cluster.onset(fault, nodes).await {
+                return not_yet;
+            }
+        }
+        match self.read_disks(fault) {
+            Ok(_) => Effect::Proved(means_of(fault).describe().to_owned()),
+            Err(FaultError(reason)) => Effect::NotYet(reason),
+        }
+    }
+
+    async fn stop(&mut self, fault: &Fault, disabled: &[NodeId]) -> Result<(), FaultError> {
+        let mut result = Ok(());
+        for nodes in parts(fault, disabled) {
+            result = result.and(self.cluster.stop(fault, nodes).await);
+        }
+        for (node, disk) in self.disks_of(fault) {
+            result = result.and(disk.set_sync_gate(None).map_err(disk_error(*node)));
+        }
+        result
+    }
+
+    async fn heal(&mut self) -> Result<(), FaultError> {
+        let opened = self.stop(&HOLD_SYNCS, &[]).await;
+        self.cluster.heal().await.and(opened)
+    }
+}
+
+/// Returns the sets of nodes on which the cluster applies a probe's fault.
+fn parts<'a>(fault: &Fault, disabled: &'a [NodeId]) -> Vec<&'a [NodeId]> {
+    match means_of(fault) {
+        Means::Pause => disabled.chunks(disabled.len().max(1)).collect(),
+        // Nodes that are isolated together may still reach each other.
+        Means::Cut => disabled.chunks(1).collect(),
+        Means::HoldSyncs => Vec::new(),
+    }
+}
+
+fn unconfirmed(FaultError(reason): FaultError) -> Obstacle {
+    Obstacle::Unconfirmed(reason)
 }
 
 fn disk_error(node: NodeId) -> impl FnOnce(std::io::Error) -> FaultError {

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use tribunal_history::NodeId;
 use tribunal_world::World;
 
-use self::faults::ProbeFaults;
+use self::faults::{ProbeFaults, ProbeTarget};
 use self::plan::{Plan, ProbeOrder, ProbeRules, Purpose, Step};
 use self::writers::Writers;
 use super::PhaseRunner;
@@ -40,30 +40,34 @@ impl<W: World> PhaseRunner<'_, W> {
         }
 
         self.progress.phase("quorum", "probing the quorum");
-        let mut prober = Prober {
-            run: self,
-            voters: cluster.voters(),
-            faults: ProbeFaults::new(self, cluster),
-            writers: Writers::start(self).await,
+        let mut writers = Writers::start(self).await;
+        let mut found = None;
+        let probe = async |nemesis: &mut _| {
+            let mut prober = Prober {
+                run: self,
+                voters: cluster.voters(),
+                faults: ProbeFaults::new(self, cluster, nemesis),
+                writers: &mut writers,
+            };
+            found = Some(prober.run(promise, without(&cluster.nodes(), &cluster.voters())).await);
+            prober.faults.undone
         };
-        let found = prober.run(promise, without(&cluster.nodes(), &cluster.voters())).await;
+        let target = ProbeTarget::new(cluster, self.spec.cluster.can_hold_syncs);
+        self.with_nemesis("a probe of the quorum", target, seen, probe).await;
 
-        keys.append(&mut prober.writers.late_keys);
-        let errors = prober.faults.errors.iter();
-        seen.harness_errors
-            .extend(errors.map(|error| format!("a probe of the quorum could not be undone: {error}")));
-        Some(found)
+        keys.append(&mut writers.late_keys);
+        found
     }
 }
 
-struct Prober<'a, W: World> {
+struct Prober<'a, 'w, W: World> {
     run: &'a PhaseRunner<'a, W>,
     voters: Vec<NodeId>,
     faults: ProbeFaults<'a, W>,
-    writers: Writers<'a, W>,
+    writers: &'a mut Writers<'w, W>,
 }
 
-impl<W: World> Prober<'_, W> {
+impl<W: World> Prober<'_, '_, W> {
     async fn run(&mut self, promise: QuorumPromise, bystanders: Vec<NodeId>) -> QuorumProbes {
         let spec = self.run.spec;
         let rules = self.rules(promise);

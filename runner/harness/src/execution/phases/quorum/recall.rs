@@ -15,11 +15,11 @@ use std::{fs, io};
 use anyhow::Context as _;
 use futures_util::future::{join, join_all};
 use itertools::Itertools as _;
-use tribunal_env::{AsyncRuntime as _, Env as _};
+use tribunal_env::{AsyncRuntime as _, Env};
 use tribunal_history::operation::pair;
 use tribunal_history::text::{listed, plural};
-use tribunal_history::{Direction, Ending, Fault, Finding, NodeId, Operation, Select, Value};
-use tribunal_nemesis::{FaultContext, FaultError, Target as _};
+use tribunal_history::{Ending, Finding, NodeId, Operation, Value};
+use tribunal_nemesis::{FaultError, Nemesis, PlacedFault, Target};
 use tribunal_workload::Op;
 use tribunal_world::World;
 use tribunal_world_process::{Cluster, ToolEnv, ToolRuntime};
@@ -28,7 +28,9 @@ use super::PhaseRunner;
 use super::writer::{Attempt, Writer};
 use crate::checks::observations::Observations;
 use crate::checks::quorum::MissedWrite;
+use crate::config::nemesis::trigger_set::{self, ISOLATE, KILL};
 use crate::config::quorum::QuorumExperiment;
+use crate::execution::phases::RunNemesis;
 use crate::execution::recorder::Recorder;
 use crate::support::nanos;
 use crate::support::waiting::unless_stopped;
@@ -72,20 +74,22 @@ impl<W: World> PhaseRunner<'_, W> {
 
     async fn crash_and_recall(&self, cluster: &Cluster) -> anyhow::Result<Recalled> {
         let voters = cluster.voters();
-        if !self.may_inject(&kill(&voters), &voters, None) {
+        if !self.may_inject(&KILL, &voters, &cluster.target().nodes(), None) {
             let reason = "it kills all voters, which the system file rules out";
             return Ok((Assessment::untested(reason), None));
         }
         self.progress
             .notice("writing under faults, and then killing all voters");
-        let written = self.write_until_crash(&voters).await?;
+
+        // The nodes end with different data, so nothing may restart them afterward.
+        let mut nemesis = Nemesis::new(self.world.env().clone(), self.world.target(), ());
+        let written = self.write_until_crash(&mut nemesis, &voters).await?;
 
         let image = |node: NodeId| cluster.data_dir(node).with_extension("crashed");
         for &node in &voters {
             copy_dir(&cluster.data_dir(node), &image(node)).context("cannot copy the nodes' data")?;
         }
 
-        let mut target = cluster.target();
         cluster.observer().hurry(true);
         let mut majorities = 0;
         for majority in voters.iter().copied().combinations(voters.len() / 2 + 1) {
@@ -97,14 +101,14 @@ impl<W: World> PhaseRunner<'_, W> {
             }
 
             self.progress.notice(&format!("  starting only {}", listed(&majority)));
-            target.stop(&kill(&majority), &majority).await?;
+            cluster.target().stop(&KILL, &majority).await?;
             let mut serving = self.world.nodes();
             serving.retain(|node| majority.contains(node) || !voters.contains(node));
             let reads = join_all(serving.iter().map(|node| self.recall_on(*node, &majority, &written))).await;
             if let Some(problem) = reads.into_iter().flatten().next() {
                 return Ok(problem);
             }
-            target.start(&kill(&majority), &majority).await?;
+            kill(&mut nemesis, &majority).await?;
             majorities += 1;
         }
 
@@ -117,17 +121,21 @@ impl<W: World> PhaseRunner<'_, W> {
     }
 
     /// Returns the acknowledged writes.
-    async fn write_until_crash(&self, voters: &[NodeId]) -> Result<Vec<Written>, FaultError> {
+    async fn write_until_crash(
+        &self,
+        nemesis: &mut RunNemesis<W>,
+        voters: &[NodeId],
+    ) -> Result<Vec<Written>, FaultError> {
         let pause = Cell::new(Some(PAUSE));
         let writers = Writer::at_each_node(self).await.into_iter().map(async |mut writer| {
-            writer.state.recorder = self.side_recorder(writer.state.lane.index);
+            writer.worker.recorder = self.side_recorder(writer.worker.lane.index);
             let mut acknowledged = Vec::new();
             while let Some(pause) = pause.get() {
                 let attempt = writer.write(self.spec.config.op_timeout()).await;
                 acknowledged.extend(attempt.filter(Attempt::is_acknowledged).map(|one| one.op));
                 ToolRuntime::sleep(pause).await;
             }
-            let recorded = self.successful_operations(&writer.state.recorder);
+            let recorded = self.successful_operations(&writer.worker.recorder);
             Vec::from_iter(
                 acknowledged
                     .into_iter()
@@ -137,10 +145,10 @@ impl<W: World> PhaseRunner<'_, W> {
         });
 
         let faults = async {
-            let disturbed = self.disturb_leaders(voters).await;
+            let disturbed = self.disturb_leaders(nemesis, voters).await;
             pause.set(Some(RUSH_PAUSE));
             ToolRuntime::sleep(RUSH).await;
-            let killed = self.world.target().start(&kill(voters), voters).await;
+            let killed = kill(nemesis, voters).await;
             pause.set(None);
             disturbed.and(killed)
         };
@@ -148,58 +156,35 @@ impl<W: World> PhaseRunner<'_, W> {
         crashed.map(|()| written.into_iter().flatten().collect())
     }
 
-    async fn disturb_leaders(&self, voters: &[NodeId]) -> Result<(), FaultError> {
-        let mut target = self.world.target();
-
+    async fn disturb_leaders(&self, nemesis: &mut RunNemesis<W>, voters: &[NodeId]) -> Result<(), FaultError> {
         // With fewer nodes, a fault stops the whole cluster, and shows nothing.
-        for turn in (0..3).filter(|_| voters.len() > 2) {
+        let faults = [KILL, trigger_set::PAUSE, ISOLATE]
+            .into_iter()
+            .filter(|_| voters.len() > 2);
+        for (fault, otherwise) in faults.zip(voters) {
             ToolRuntime::sleep(FAULT / 2).await;
-            let leader = target.leader().await;
-            let nodes = [leader.unwrap_or(voters[turn])];
-            let select = Select::Nodes { nodes: nodes.to_vec() };
-            let fault = match turn {
-                0 => Fault::Kill { select },
-                1 => Fault::Pause { select },
-                _ => Fault::Isolate {
-                    select,
-                    direction: Direction::Both,
-                },
-            };
-            if self.may_inject(&fault, &nodes, leader) {
-                target.start(&fault, &nodes).await?;
+            let leader = nemesis.target.leader().await;
+            let nodes = [leader.unwrap_or(*otherwise)];
+            if self.may_inject(&fault, &nodes, &nemesis.target.nodes(), leader) {
+                let handle = nemesis.start(PlacedFault::on(fault, &nodes)).await?;
                 ToolRuntime::sleep(FAULT).await;
-                target.stop(&fault, &nodes).await?;
+                nemesis.undo(&handle).await?;
             }
         }
         ToolRuntime::sleep(FAULT).await;
         Ok(())
     }
 
-    fn may_inject(&self, fault: &Fault, nodes: &[NodeId], leader: Option<NodeId>) -> bool {
-        let target = self.world.target();
-        let members = target.nodes();
-        let context = FaultContext::new(&members, leader, &[]);
-        target.abilities().contains(&fault.kind())
-            && nodes.iter().all(|node| target.may_hit(fault, *node))
-            && !self
-                .spec
-                .nemesis
-                .exclusions
-                .iter()
-                .any(|one| one.forbids(fault, nodes, context))
-    }
-
     /// Reads every write through a node, and returns why the majority fails the test, if it does.
     async fn recall_on(&self, node: NodeId, majority: &[NodeId], written: &[Written]) -> Option<Recalled> {
         let bound = SERVES_WITHIN.max(self.spec.checks.liveness_bound);
-        let mut state = self.new_client_state(node, self.spec.clients.count + u32::from(node.0) - 1);
+        let mut worker = self.new_worker(node, self.spec.clients.count + u32::from(node.0) - 1);
         let mut missing = written.iter().collect_vec();
         let mut catches_up_by = None;
         loop {
-            state.recorder = self.side_recorder(state.lane.index);
-            let keys = BTreeSet::from_iter(missing.iter().flat_map(|write| state.generator.touched(&write.op)));
-            let (worker, generator) = state.worker_and_generator();
-            if !tribunal_workload::final_reads(worker, generator, &keys, bound)
+            worker.recorder = self.side_recorder(worker.lane.index);
+            let keys = BTreeSet::from_iter(missing.iter().flat_map(|write| worker.generator.touched(&write.op)));
+            if !tribunal_workload::final_reads(&mut worker, &keys, bound)
                 .await
                 .unread
                 .is_empty()
@@ -211,7 +196,7 @@ impl<W: World> PhaseRunner<'_, W> {
                 return Some((Assessment::undecided(detail), None));
             }
 
-            let reads = self.successful_operations(&state.recorder);
+            let reads = self.successful_operations(&worker.recorder);
             let present = BTreeSet::from_iter(reads.iter().flat_map(|read| numbers_in(&read.output)));
             missing.retain(|write| {
                 !numbers_in(&write.op.input)
@@ -230,7 +215,7 @@ impl<W: World> PhaseRunner<'_, W> {
                     missing.len(),
                     plural(written.len(), "acknowledged write")
                 );
-                let asked = state.generator.read(&first.op.key).input;
+                let asked = worker.generator.read(&first.op.key).input;
                 let missed = MissedWrite {
                     write: &first.recorded,
                     read: reads.iter().find(|read| read.input == asked),
@@ -286,10 +271,9 @@ fn numbers_in(value: &Value) -> Vec<i64> {
     }
 }
 
-fn kill(nodes: &[NodeId]) -> Fault {
-    Fault::Kill {
-        select: Select::Nodes { nodes: nodes.to_vec() },
-    }
+async fn kill(nemesis: &mut Nemesis<impl Env, impl Target>, nodes: &[NodeId]) -> Result<(), FaultError> {
+    nemesis.start(PlacedFault::on(KILL, nodes)).await?;
+    Ok(())
 }
 
 /// Copies a directory with its owners and permissions. Sockets and pipes hold no data.

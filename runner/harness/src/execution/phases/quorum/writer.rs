@@ -5,10 +5,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use itertools::Itertools as _;
 use tribunal_history::{NodeId, Seq, Value};
-use tribunal_workload::{Client as _, Completion, Op, Recorder as _, Settings};
+use tribunal_workload::{Client as _, Completion, Op};
 use tribunal_world::World;
 
-use crate::execution::phases::{ClientState, PhaseRunner};
+use crate::execution::phases::{PhaseRunner, RunWorker};
 use crate::support::waiting::unless_stopped;
 
 /// The number of the first key, above those of a walk.
@@ -16,7 +16,7 @@ const FIRST_KEY: u64 = 900_000;
 
 pub(super) struct Writer<'a, W: World> {
     run: &'a PhaseRunner<'a, W>,
-    pub state: ClientState<W::Env, W::Client>,
+    pub worker: RunWorker<W>,
     next_key: u64,
 }
 
@@ -51,30 +51,27 @@ impl<'a, W: World> Writer<'a, W> {
 
     /// Returns another client of the same node. It has the same values, so it must send only operations that this one has made.
     pub(crate) fn companion(&self) -> Self {
-        Self::new(self.run, self.node(), self.state.lane.index, self.next_key)
+        Self::new(self.run, self.node(), self.worker.lane.index, self.next_key)
     }
 
     fn new(run: &'a PhaseRunner<'a, W>, node: NodeId, number: u32, next_key: u64) -> Self {
-        let mut state = run.new_client_state(node, number);
-
-        // A routed client would move to the leader as soon as it connects.
-        state.client.stay_at_node();
-        Self { run, state, next_key }
+        let worker = run.new_pinned_worker(node, number);
+        Self { run, worker, next_key }
     }
 
     /// Waits until a client program runs.
     pub(crate) async fn start(&mut self) {
-        self.run.start_clients(std::slice::from_mut(&mut self.state)).await;
+        self.run.start_clients(std::slice::from_mut(&mut self.worker)).await;
     }
 
     pub(crate) fn node(&self) -> NodeId {
-        self.state.client.node()
+        self.worker.client.node()
     }
 
     /// Makes a plain write, to a new key if the workload has registers and may add keys.
     pub(crate) fn plain_write(&mut self) -> Op {
         let spec = self.run.spec;
-        let generator = &mut *self.state.generator;
+        let generator = &mut *self.worker.generator;
         let key = if !spec.clients.workload.profile().supports_pile_ups {
             generator.keys().swap_remove(0)
         } else if spec.clients.limits.binds_keys {
@@ -95,13 +92,12 @@ impl<'a, W: World> Writer<'a, W> {
 
     /// Returns `None` if nothing could be sent, or if the run was stopped.
     pub(crate) async fn send(&mut self, op: Op, timeout: Duration) -> Option<Attempt> {
-        let Self { run, state, .. } = self;
-        state.client.connect(Settings::CONNECT_TIMEOUT).await.ok()?;
+        let Self { run, worker, .. } = self;
+        worker.settings.operation_timeout = timeout;
 
-        // The last write may still take effect.
-        state.process = state.recorder.new_process();
-        let began = run.recorder.elapsed();
-        let (invoked, completion) = unless_stopped(run.stop, state.perform_tapped(&op, timeout)).await??;
+        // Its companions and the final reads have the same number.
+        worker.retire_process();
+        let performed = unless_stopped(run.stop, worker.connect_and_perform(&op)).await?.ok()?;
 
         // A compare that fails has written nothing, and neither has a delete that found nothing.
         let had_no_effect = |output: &Value| {
@@ -109,17 +105,17 @@ impl<'a, W: World> Writer<'a, W> {
                 .iter()
                 .any(|field| output.get(field) == Some(&false.into()))
         };
-        let ending = match completion {
+        let ending = match performed.completion {
             Completion::Ok(reply) if !had_no_effect(&reply.output) => Ending::Acknowledged,
             Completion::Ok(_) | Completion::Fail(_) => Ending::Rejected,
             Completion::Info(_) => Ending::Indeterminate,
         };
         Some(Attempt {
             op,
-            invoked,
+            invoked: performed.invoked,
             ending,
-            took: run.recorder.elapsed() - began,
-            served_by: state.serving_node(),
+            took: performed.took,
+            served_by: performed.node,
         })
     }
 }

@@ -88,7 +88,7 @@ impl<'a, W: World> Writers<'a, W> {
     /// Returns the kinds of write that can be probed. All but the plain one need keys of their own.
     pub(crate) fn kinds(&self) -> Vec<WriteKind> {
         match self.nodes.first() {
-            Some(node) if !self.run.spec.clients.limits.binds_keys => node.clients[0].state.generator.write_kinds(),
+            Some(node) if !self.run.spec.clients.limits.binds_keys => node.clients[0].worker.generator.write_kinds(),
             _ => vec![WriteKind::Plain],
         }
     }
@@ -142,16 +142,13 @@ impl<'a, W: World> Writers<'a, W> {
 
     pub(crate) async fn await_service_without(&mut self, paused: NodeId) -> bool {
         let run = self.run;
-        let until = run.recorder.elapsed() + run.spec.failover_bound();
-        while run.recorder.elapsed() < until && !run.is_stopped() {
-            ToolRuntime::sleep(RETRY_INTERVAL).await;
+        let write = async || {
             let others = self.nodes.iter_mut().filter(|node| node.id() != paused);
             let attempts = join_all(others.map(|node| node.clients[0].write(run.spec.config.op_timeout()))).await;
-            if attempts.iter().flatten().any(Attempt::is_acknowledged) {
-                return true;
-            }
-        }
-        false
+            attempts.into_iter().flatten().find(Attempt::is_acknowledged).ok_or(())
+        };
+        let watch = run.watch().every(RETRY_INTERVAL);
+        watch.retry(run.spec.failover_bound(), write).await.is_met()
     }
 
     /// Starts the clients of a probe, and writes the values that its overwrites, compares and deletes need. The nodes in
@@ -260,9 +257,9 @@ impl<'a, W: World> Writers<'a, W> {
         });
 
         let fault = async {
-            while first.get().is_none() && run.recorder.elapsed() < until && !run.is_stopped() {
-                ToolRuntime::sleep(POLL_INTERVAL).await;
-            }
+            // Both ends are results: `first` has the acknowledgment, and each write says how it has waited.
+            let watch = run.watch().every(POLL_INTERVAL);
+            let _ = watch.until(prepared.window, || first.get().is_some()).await;
             has_ended.set(true);
             let in_time = first.get().cloned();
             let ended = end_fault(in_time.is_some()).await;
@@ -342,12 +339,12 @@ impl<'a, W: World> NodeWriters<'a, W> {
 
         // The fault may block reads, so the client that will need a version reads it now.
         if kind == WriteKind::CompareAndSet && run.spec.system.has_versions() {
-            let read = self.clients[0].state.generator.read(&plain.key);
+            let read = self.clients[0].worker.generator.read(&plain.key);
             self.clients[index]
                 .send(read, timeout)
                 .await
                 .filter(Attempt::is_acknowledged)?;
         }
-        Some(self.clients[0].state.generator.write_of_kind(kind, plain))
+        Some(self.clients[0].worker.generator.write_of_kind(kind, plain))
     }
 }

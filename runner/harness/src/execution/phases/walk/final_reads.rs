@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use tribunal_workload::{NodeReads, Recorder as _};
+use tribunal_workload::NodeReads;
 use tribunal_world::World;
 
 use crate::checks::observations::Observations;
@@ -40,34 +40,36 @@ impl<W: World> PhaseRunner<'_, W> {
         // The clients of the walk have ended, so their numbers are free.
         let mut clients: Vec<_> = (self.spec.clients_without_walk()..)
             .zip(&assignments)
-            .map(|(number, (index, _))| self.new_client_state(reads[*index].node, number))
+            .map(|(number, (index, _))| self.new_worker(reads[*index].node, number))
             .collect();
         self.start_clients(&mut clients).await;
 
         let bound = self.final_reads_bound(seen);
-        let tasks = clients.into_iter().zip(assignments).map(|(mut state, (index, share))| {
-            // Under a limit on the rate, each key waits for its turn.
-            let load = self.load.clone().filter(|_| self.spec.clients.limits.binds_rate);
-            let batches = share.chunks(if load.is_some() { 1 } else { share.len() });
-            let batches = Vec::from_iter(batches.map(|batch| BTreeSet::from_iter(batch.iter().cloned())));
-            self.world.spawn(state.lane.index, async move {
-                let mut ended = Vec::new();
-                for batch in batches {
-                    if let Some(load) = &load {
-                        load.wait_for_rate::<W::Env>(&state.stop).await;
+        let tasks = clients
+            .into_iter()
+            .zip(assignments)
+            .map(|(mut worker, (index, share))| {
+                // Under a limit on the rate, each key waits for its turn.
+                let load = self.load.clone().filter(|_| self.spec.clients.limits.binds_rate);
+                let batches = share.chunks(if load.is_some() { 1 } else { share.len() });
+                let batches = Vec::from_iter(batches.map(|batch| BTreeSet::from_iter(batch.iter().cloned())));
+                self.world.spawn(worker.lane.index, async move {
+                    let mut ended = Vec::new();
+                    for batch in batches {
+                        if let Some(load) = &load {
+                            load.wait_for_rate::<W::Env>(&worker.stop).await;
+                        }
+                        worker.retire_process();
+                        let reads = tribunal_workload::final_reads(&mut worker, &batch, bound).await;
+                        let has_missed = !reads.unread.is_empty();
+                        ended.push((index, reads));
+                        if has_missed {
+                            break;
+                        }
                     }
-                    state.process = state.recorder.new_process();
-                    let (worker, generator) = state.worker_and_generator();
-                    let reads = tribunal_workload::final_reads(worker, generator, &batch, bound).await;
-                    let has_missed = !reads.unread.is_empty();
-                    ended.push((index, reads));
-                    if has_missed {
-                        break;
-                    }
-                }
-                ended
-            })
-        });
+                    ended
+                })
+            });
 
         let mut successes = 0;
         // Clients that follow the leader all name that node, so only the index tells their reads apart.

@@ -140,7 +140,7 @@ impl<W: World> PhaseRunner<'_, W> {
                 self,
                 self.spec.walk_request_limits(),
                 self.spec.clients_without_walk(),
-                Box::new(|node, number| self.new_client_state(node, number)),
+                Box::new(|node, number| self.new_worker(node, number)),
             ),
             set: self.spec.has_set_beside_walk().then(|| SetClients::new(self)),
             keys: FreshKeys::default(),

@@ -7,13 +7,12 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tribunal_history::{NodeId, Value};
-use tribunal_workload::drive::connect_and_perform;
-use tribunal_workload::{Client as _, Counts, Generator, Op, Recorder as _, Settings, WriteKind};
+use tribunal_workload::{Client as _, Counts, Generator, Op, Settings, WriteKind};
 use tribunal_world::{TaskLost, World};
 
 use super::keys::Key;
 use crate::config::spec::walk::OpenRequestLimits;
-use crate::execution::phases::{ClientState, PhaseRunner};
+use crate::execution::phases::{PhaseRunner, RunWorker};
 
 /// The idle connections that declared clients keep to each node.
 const IDLE_CONNECTIONS_MAX: usize = 2;
@@ -82,17 +81,16 @@ pub(super) struct Finished {
 }
 
 /// Creates the client with a number at a node.
-pub(super) type NewClient<'a, W> = Box<dyn Fn(NodeId, u32) -> PooledClient<W> + 'a>;
+pub(super) type NewClient<'a, W> = Box<dyn Fn(NodeId, u32) -> RunWorker<W> + 'a>;
 
-pub(super) type PooledClient<W> = ClientState<<W as World>::Env, <W as World>::Client>;
-type OpenRequest<'a, W> = LocalBoxFuture<'a, Result<(PooledClient<W>, Finished), TaskLost>>;
+type OpenRequest<'a, W> = LocalBoxFuture<'a, Result<(RunWorker<W>, Finished), TaskLost>>;
 
 pub(super) struct ClientPool<'a, W: World> {
     run: &'a PhaseRunner<'a, W>,
     limits: OpenRequestLimits,
     new_client: NewClient<'a, W>,
     next_number: u32,
-    nodes: BTreeMap<NodeId, NodeClients<PooledClient<W>>>,
+    nodes: BTreeMap<NodeId, NodeClients<RunWorker<W>>>,
     open: FuturesUnordered<OpenRequest<'a, W>>,
     /// The node that has acknowledged a write last.
     pub last_writer: Option<NodeId>,
@@ -167,14 +165,16 @@ impl<'a, W: World> ClientPool<'a, W> {
         }
         *open += 1;
 
-        let mut state = self.take_client(request.node);
-        state.settings.operation_timeout = timeout;
-        let task = self.run.world.spawn(state.lane.index, async move {
-            let (worker, generator) = state.worker_and_generator();
-            let op = request.to_op(generator);
-            let counts = connect_and_perform(worker, generator, &op).await;
+        let mut worker = self.take_client(request.node);
+        worker.settings.operation_timeout = timeout;
+        let task = self.run.world.spawn(worker.lane.index, async move {
+            let op = request.to_op(&mut *worker.generator);
+            let mut counts = Counts::default();
+            if let Ok(performed) = worker.connect_and_perform(&op).await {
+                counts.count(&performed.completion);
+            }
             let value = op.input.get("value").and_then(Value::as_int);
-            (state, Finished { request, counts, value })
+            (worker, Finished { request, counts, value })
         });
         self.open.push(Box::pin(task));
         true
@@ -189,18 +189,16 @@ impl<'a, W: World> ClientPool<'a, W> {
     /// Returns a request that has ended, without waiting for one.
     pub(crate) fn take_finished(&mut self) -> Option<Finished> {
         let finished = self.open.next().now_or_never()??;
-        let (mut state, finished) = finished.inspect_err(|lost| self.lost_task = Some(*lost)).ok()?;
+        let (mut worker, finished) = finished.inspect_err(|lost| self.lost_task = Some(*lost)).ok()?;
         let Finished { request, counts, .. } = finished;
 
         // Some servers have a small pool of threads, each of which an idle connection would block.
         let idle = self.clients_of(request.node).connected.len();
         let disconnects = self.run.spec.system.has_declared_client() && idle >= IDLE_CONNECTIONS_MAX;
         if disconnects {
-            state.client = (self.new_client)(request.node, state.lane.index).client;
-            state.client.stay_at_node();
-        }
-        if counts.info > 0 || disconnects {
-            state.process = state.recorder.new_process();
+            worker.client = (self.new_client)(request.node, worker.lane.index).client;
+            worker.client.stay_at_node();
+            worker.retire_process();
         }
 
         // A condition may be false on a node that accepts writes.
@@ -214,8 +212,8 @@ impl<'a, W: World> ClientPool<'a, W> {
             clients.accepts_writes = counts.ok > 0;
         }
         match disconnects {
-            true => clients.disconnected.push(state),
-            false => clients.connected.push(state),
+            true => clients.disconnected.push(worker),
+            false => clients.connected.push(worker),
         }
         Some(finished)
     }
@@ -242,18 +240,18 @@ impl<'a, W: World> ClientPool<'a, W> {
         !self.open.is_empty()
     }
 
-    fn take_client(&mut self, node: NodeId) -> PooledClient<W> {
+    fn take_client(&mut self, node: NodeId) -> RunWorker<W> {
         let clients = self.clients_of(node);
         let idle = clients.connected.pop().or_else(|| clients.disconnected.pop());
         idle.unwrap_or_else(|| {
-            let mut state = (self.new_client)(node, self.next_number);
+            let mut worker = (self.new_client)(node, self.next_number);
             self.next_number += 1;
-            state.client.stay_at_node();
-            state
+            worker.client.stay_at_node();
+            worker
         })
     }
 
-    fn clients_of(&mut self, node: NodeId) -> &mut NodeClients<PooledClient<W>> {
+    fn clients_of(&mut self, node: NodeId) -> &mut NodeClients<RunWorker<W>> {
         self.nodes.entry(node).or_insert_with(NodeClients::new)
     }
 }

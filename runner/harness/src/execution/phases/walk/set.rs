@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use tribunal_history::{Event, NodeId};
 use tribunal_workload::definition::{GeneratorContext, Protocol};
-use tribunal_workload::{ClientIndex, Recorder as _, RegisterSettings, Workload};
+use tribunal_workload::{ClientIndex, RegisterSettings, Worker, Workload};
 use tribunal_world::{TaskLost, World};
 
 use super::keys::Key;
-use super::pool::{ClientPool, PooledClient, Request, RequestKind};
+use super::pool::{ClientPool, Request, RequestKind};
 use crate::checks::observations::Observations;
 use crate::checks::retries;
 use crate::config::spec::walk::OpenRequestLimits;
-use crate::execution::phases::{PhaseRunner, join_tasks};
+use crate::execution::phases::{PhaseRunner, RunWorker, join_tasks};
 use crate::execution::recorder::Recorder;
 
 /// The most adds of a run. Every read returns the whole set.
@@ -108,12 +108,11 @@ impl<W: World> PhaseRunner<'_, W> {
 
         // The registers decide whether a node serves, so a set that cannot be read is not worth a long wait.
         let bound = self.spec.config.op_timeout() * 2;
-        let tasks = clients.into_iter().map(|mut state| {
-            state.process = state.recorder.new_process();
-            self.world.spawn(state.lane.index, async move {
-                let (worker, generator) = state.worker_and_generator();
-                let keys = BTreeSet::from_iter(generator.keys());
-                tribunal_workload::final_reads(worker, generator, &keys, bound).await;
+        let tasks = clients.into_iter().map(|mut worker| {
+            worker.retire_process();
+            self.world.spawn(worker.lane.index, async move {
+                let keys = BTreeSet::from_iter(worker.generator.keys());
+                tribunal_workload::final_reads(&mut worker, &keys, bound).await;
             })
         });
         join_tasks(tasks.collect(), seen).await;
@@ -139,7 +138,7 @@ impl<W: World> PhaseRunner<'_, W> {
         first..first + self.spec.nodes_max() * self.set_request_limits().total()
     }
 
-    fn new_set_client(&self, history: &Recorder, node: NodeId, number: u32) -> PooledClient<W> {
+    fn new_set_client(&self, history: &Recorder, node: NodeId, number: u32) -> RunWorker<W> {
         let lane = ClientIndex {
             index: number,
             count: self.set_client_numbers().end,
@@ -148,11 +147,11 @@ impl<W: World> PhaseRunner<'_, W> {
         context.functions = self.spec.system.functions.get(retries::WORKLOAD).cloned();
 
         let (env, client) = self.world.client_for(retries::WORKLOAD, number, node);
-        PooledClient::<W> {
+        Worker {
             env,
             client,
             recorder: history.of_client(number),
-            process: tribunal_history::ProcessId(number),
+            process: Some(tribunal_history::ProcessId(number)),
             lane,
             settings: self.client_settings(),
             stop: self.stop.clone(),

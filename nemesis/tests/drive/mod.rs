@@ -2,6 +2,8 @@
 //! is undone on every path.
 #![expect(clippy::disallowed_methods, reason = "tests run in tokio's paused time")]
 
+mod handle;
+
 use crate::support;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +14,7 @@ use crate::support::World;
 use tribunal_history::{Direction, Fault, FaultKind, NemesisAction, NodeId, Schedule, Select, Step};
 use tribunal_nemesis::drive::{AdaptiveTiming, StoreObserver};
 use tribunal_nemesis::{
-    Effect, Exclusion, FaultError, NemesisRecorder, NemesisResult, Plan, StepEnd, Target, draw, drive,
+    Effect, Exclusion, FaultError, Nemesis, NemesisRecorder, NemesisResult, Permit, Plan, StepEnd, Target, draw, drive,
 };
 
 /// Calls to the target and the recorder, in order, each with its time in milliseconds.
@@ -123,7 +125,7 @@ impl Target for Fake {
         self.habits.leader
     }
 
-    async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+    async fn start(&mut self, fault: &Fault, nodes: &[NodeId], _: Permit) -> Result<(), FaultError> {
         self.diary.write(format!("start {fault} {}", names(nodes)));
         self.begin(fault);
         tokio::time::sleep(self.habits.start_takes).await;
@@ -171,7 +173,7 @@ fn run(schedule: &Schedule, habits: Habits, stop_after: Option<Duration>) -> (Ne
             world: world.clone(),
             lines: Arc::default(),
         };
-        let mut target = Fake {
+        let target = Fake {
             diary: diary.clone(),
             habits,
             active: Vec::new(),
@@ -185,8 +187,9 @@ fn run(schedule: &Schedule, habits: Habits, stop_after: Option<Duration>) -> (Ne
             });
         }
         let limit = Duration::from_secs(10);
-        let driven = drive(&world, &mut target, &diary, (schedule, None), None, limit, &stop).await;
-        assert_eq!(target.active, [], "something is still in force");
+        let mut nemesis = Nemesis::new(world, target, diary.clone());
+        let driven = drive(&mut nemesis, (schedule, None), None, limit, &stop).await;
+        assert_eq!(nemesis.target.active, [], "something is still in force");
         (driven, diary.lines())
     })
 }
@@ -582,7 +585,7 @@ fn adaptive_timing_waits_bounded_time_for_writes_and_failover() {
                 world: world.clone(),
                 lines: Arc::default(),
             };
-            let mut target = Fake {
+            let target = Fake {
                 diary: diary.clone(),
                 habits: Habits::default(),
                 active: Vec::new(),
@@ -598,9 +601,7 @@ fn adaptive_timing_waits_bounded_time_for_writes_and_failover() {
                 .with_delay_max(seconds(delay_max));
             let stop = AtomicBool::new(false);
             drive(
-                &world,
-                &mut target,
-                &diary,
+                &mut Nemesis::new(world.clone(), target, diary.clone()),
                 (&schedule, Some(&mut timing)),
                 None,
                 seconds(10),
