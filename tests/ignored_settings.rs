@@ -19,6 +19,7 @@ const SIMULATION: &str = "run --world simulation --seed 1 --nodes 1 --rate 20 --
 /// Runs a command that must succeed. Returns the settings that it warns about, and its standard output.
 fn run(directory: &TempDir, line: &str) -> (Vec<String>, String) {
     let mut command = Command::new(program());
+    command.env("TRIBUNAL_OPTION_PASSWORD", "example-pw");
     let output = command
         .args(line.split(' '))
         .current_dir(directory)

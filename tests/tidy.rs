@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The crates of the workspace that each crate may depend on, as drawn in `docs/internals/architecture.md`.
-const ARROWS: [(&str, &[&str]); 27] = [
+const ARROWS: [(&str, &[&str]); 28] = [
     ("testing", &[]),
     (
         "batch",
@@ -60,6 +60,7 @@ const ARROWS: [(&str, &[&str]); 27] = [
             "history",
             "nemesis",
             "reports",
+            "secrets",
             "workload",
             "world-process",
         ],
@@ -75,6 +76,7 @@ const ARROWS: [(&str, &[&str]); 27] = [
             "nemesis",
             "proto",
             "reports",
+            "secrets",
             "simulation",
             "store",
             "workload",
@@ -85,12 +87,13 @@ const ARROWS: [(&str, &[&str]); 27] = [
         ],
     ),
     ("agent", &["disk", "switch"]),
-    ("clients", &["maelstrom"]),
+    ("clients", &["maelstrom", "secrets"]),
+    ("secrets", &[]),
     ("disk", &[]),
     ("switch", &[]),
     ("history", &[]),
     ("image", &[]),
-    ("maelstrom", &[]),
+    ("maelstrom", &["secrets"]),
     ("proto", &[]),
     ("env", &["history"]),
     ("store", &["env", "proto", "history"]),
@@ -127,6 +130,7 @@ const ARROWS: [(&str, &[&str]); 27] = [
             "maelstrom",
             "nemesis",
             "proto",
+            "secrets",
             "switch",
             "workload",
             "world",

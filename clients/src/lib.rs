@@ -29,10 +29,11 @@ use std::{fmt, io};
 use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 use tribunal_maelstrom::Body;
+pub use tribunal_secrets::Secret;
 
 pub use self::redact::{has_secret, is_redacted_option, redact_argument, redact_message, without_secrets};
 pub use self::run::BuiltInClient;
-pub use self::url::{Secret, Url, UrlError};
+pub use self::url::{Url, UrlError};
 
 /// The clients in this build.
 pub static APIS: &[&Api] = &[

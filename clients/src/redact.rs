@@ -1,16 +1,12 @@
-//! Finds and removes the secrets of connection strings inside other text. They may be invalid, and of any scheme.
+//! Removes the secrets from Tribunal's own arguments, which are printed and recorded before anything has parsed them. Their
+//! connection strings may be invalid, and of any scheme.
+
+use tribunal_secrets::is_secret_option;
 
 use crate::url::{Url, is_go_dsn, is_secret_parameter, split_keyword_value};
 
 /// The keywords of passwords in libpq's and .NET's connection strings.
 const SECRET_KEYWORDS: [&str; 3] = ["password", "sslpassword", "pwd"];
-
-/// An option of a system file is a secret if its name ends with one of these.
-const SECRET_OPTIONS: &str =
-    "password passwd pass passphrase pwd pw secret token credential credentials apikey accesskey secretkey masterauth";
-
-/// The values of a switch, such as `fencing_token=off`.
-const SWITCH_VALUES: [&str; 9] = ["", "on", "off", "true", "false", "yes", "no", "0", "1"];
 
 /// Returns true if the text has a connection string that may contain a password or a key.
 pub fn has_secret(text: &str) -> bool {
@@ -117,14 +113,6 @@ fn redact_system_options(text: &str) -> Option<String> {
         redacted.push(shown);
     }
     Some(format!("{file}{}", redacted.join(",")))
-}
-
-fn is_secret_option(name: &str, value: &str) -> bool {
-    let letters = name
-        .replace(|c: char| c.is_ascii_digit() || "-_".contains(c), "")
-        .to_lowercase();
-    let is_name = letters.chars().all(char::is_alphabetic);
-    is_name && SECRET_OPTIONS.split(' ').any(|end| letters.ends_with(end)) && !SWITCH_VALUES.contains(&value)
 }
 
 /// Returns true if redaction has left this value of a system's option unusable.

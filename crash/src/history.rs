@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use itertools::Itertools as _;
+use tribunal_harness::support::secrets::without_secrets;
 use tribunal_history::{Cause, CauseCode, Event, Invocation, NodeId, Phase, PhaseEvent, ProcessId, Seq, Value};
 use tribunal_workload::{Completion, Role};
 
@@ -147,7 +148,7 @@ impl HistoryBuilder {
                     input: step.input.clone(),
                 }),
             };
-            self.events.push(event);
+            self.events.push(without_secrets(event));
         }
     }
 

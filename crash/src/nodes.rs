@@ -227,7 +227,7 @@ impl<'a> Nodes<'a> {
     pub(crate) fn detect_node_exit(&self) -> Option<Symptom> {
         let (exit, detail) = self.running().into_iter().find_map(|node| self.cluster.crash(node))?;
         let detail = self.prefix_with_node_name(exit.process().0, &detail);
-        Some(Symptom::from_exit(exit.redacted(|text| self.cluster.hide_secrets(text)), &detail).into_outage())
+        Some(Symptom::from_exit(exit, &detail).into_outage())
     }
 
     /// Returns the first protocol error of a client in this run. Corrupt data can cause one.

@@ -47,9 +47,7 @@ pub(super) fn write(
             );
         }
         if let Some(dumps) = &finding.symptom.dumps {
-            evidence::save_dumps(dumps, shared.test.backend.system_file(), |node| {
-                directory.join(node.to_string())
-            })?;
+            evidence::save_dumps(dumps, |node| directory.join(node.to_string()))?;
             dumps.add_differences(&mut finding.finding);
         }
         if let FindingKind::Exit(node, _) = finding.kind

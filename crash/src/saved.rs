@@ -1,6 +1,6 @@
 //! The directory of a finding, from which its crash state can be started again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -51,6 +51,8 @@ impl Record for StateRecord {
 /// A crash state apart from its recording.
 pub(super) struct SavedState {
     files: ClusterFiles,
+    /// The files of each node that come from the system file, and that a recovery writes again.
+    provided: BTreeMap<NodeId, Vec<PathBuf>>,
     /// `None` if the state cannot be started again: outside the private network, a cluster gets other addresses each time.
     record: Option<StateRecord>,
 }
@@ -66,7 +68,12 @@ pub(super) fn node_directory(finding: &Path, node: NodeId, nodes: usize) -> Path
 impl SavedState {
     pub(crate) fn new(recovery: RecoveryInput, executor: &ClusterExecutor<'_>, cause: &str, explanation: &str) -> Self {
         let is_repeatable = recovery.files.len() == 1 || executor.spec.cluster.network == NetworkMode::Private;
+        let provided = recovery
+            .files
+            .keys()
+            .map(|node| (*node, executor.cluster.provided_files(*node)));
         Self {
+            provided: provided.collect(),
             files: recovery.files,
             record: is_repeatable.then(|| StateRecord {
                 order: recovery.order,
@@ -81,10 +88,16 @@ impl SavedState {
     }
 
     pub(crate) fn save(&self, directory: &Path) -> io::Result<()> {
+        let mut is_intact = true;
         for (node, files) in &self.files {
-            files.save(&node_directory(directory, *node, self.files.len()).join("data"))?;
+            let data = node_directory(directory, *node, self.files.len()).join("data");
+            files.save(&data)?;
+            let changed = tribunal_secrets::hide_in_files(&data, |_| true)?;
+            is_intact &= changed.iter().all(|path| self.provided[node].contains(path));
         }
-        let record = self.record.as_ref();
+
+        // A node would take a file that has lost a secret for a corrupt one.
+        let record = self.record.as_ref().filter(|_| is_intact);
         record.map_or(Ok(()), |record| {
             replace(&directory.join(STATE_FILE), record.to_json().as_bytes())
         })

@@ -44,7 +44,7 @@ mod requests;
 mod results;
 mod s3;
 mod search;
-mod secret_options;
+mod secrets;
 mod setup;
 mod simulation_world;
 mod sql;

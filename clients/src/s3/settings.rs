@@ -128,13 +128,6 @@ impl Bucket {
             endpoint,
         })
     }
-
-    /// Removes the credentials from a server's text. Some servers quote them in errors.
-    pub(crate) fn redact(&self, text: &str) -> String {
-        let secrets = self.credentials.iter();
-        let secrets = secrets.flat_map(|all| all.token.iter().chain([&all.secret, &all.key]));
-        secrets.fold(text.to_owned(), |text, secret| text.replace(secret.expose(), "***"))
-    }
 }
 
 fn setting_error(text: impl Into<String>) -> ClientError {
@@ -165,7 +158,7 @@ fn resolve_credentials(
         ),
     ];
     for (source, values) in sources {
-        match values.map(|value| value.filter(|value| !value.is_empty()).map(Secret::new)) {
+        match values.map(|value| value.filter(|value| !value.is_empty()).map(Secret::marked)) {
             [Some(key), Some(secret), token] => return Ok(Some(Credentials { key, secret, token })),
             [None, None, _] => {}
             _ => {

@@ -7,6 +7,7 @@ mod tests;
 use std::fmt;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use tribunal_secrets::Secret;
 
 pub(crate) use self::parse::{is_go_dsn, split_keyword_value};
 use crate::redact::has_secret;
@@ -21,28 +22,6 @@ const PUBLIC_NAMES: [&str; 2] = ["passfile", "allowcleartextpasswords"];
 const IN_USER: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The characters that are encoded in a path or a parameter.
 const IN_PATH: &AsciiSet = &IN_USER.remove(b'/').remove(b':').remove(b',');
-
-/// A password or a key, which cannot be printed by accident.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
-
-impl Secret {
-    /// Wraps a secret.
-    pub fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
-    }
-
-    /// Returns the secret, to authenticate with it.
-    pub fn expose(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret")
-    }
-}
 
 /// A connection string as `scheme://user:password@host:port/path?name=value`, with every part decoded.
 ///

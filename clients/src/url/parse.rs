@@ -60,12 +60,12 @@ impl Url {
     }
 
     fn add_parameter(&mut self, name: &str, value: String) {
-        self.parameters.push((name.to_owned(), Secret(value)));
+        self.parameters.push((name.to_owned(), Secret::new(value)));
     }
 
     fn set_login(&mut self, user: String, password: String) {
         self.user = Some(user).filter(|user| !user.is_empty());
-        self.password = Some(Secret(password)).filter(|password| !password.0.is_empty());
+        self.password = (!password.is_empty()).then(|| Secret::new(password));
     }
 
     /// Sets the address from a list of `host:port`, in which either part may be missing.

@@ -115,15 +115,6 @@ impl NodeExit {
     pub fn cause(&self) -> &CrashCause {
         &self.cause
     }
-
-    /// Passes the node's own words through `hide`, which removes secrets.
-    #[must_use]
-    pub fn redacted(mut self, hide: impl Fn(&str) -> String) -> Self {
-        for text in [&mut self.cause.error, &mut self.cause.last_line].into_iter().flatten() {
-            *text = hide(text);
-        }
-        self
-    }
 }
 
 /// What the output of a program says about its crash. All of it is the program's own text.

@@ -122,8 +122,6 @@ pub fn check_system(
     interrupted: &AtomicBool,
     on_step: &dyn Fn(Status, &str),
 ) -> anyhow::Result<Option<Diagnosis>> {
-    // The requests of a declared client may contain a password.
-    let on_step = &|status, text: &str| on_step(status, &file.hide_secrets(text));
     super::ssh::check_ssh_hosts(&System::File(file.clone()), on_step)?;
     let unavailable = super::requests::check_requested_coverage(&file, on_step)?;
     let dir = RunDir::create(
@@ -131,7 +129,8 @@ pub fn check_system(
         "doctor",
         &jiff::Timestamp::now().strftime(STAMP).to_string(),
         0,
-    )?;
+    )?
+    .hiding_secrets();
     let settings = file.client.api.clone();
     let built_in = settings.map(|settings| Arc::new(BuiltInClient::new(settings.api, settings.options, None)));
     let diagnosis = block_on_until(interrupted, async {
@@ -157,7 +156,7 @@ pub fn check_system(
         let start = Cluster::start(config, Arc::new(tribunal_world::NoRecorder));
         let cluster = with_notices(start, |line| on_step(Status::Waiting, line)).await;
         let cluster = cluster
-            .map_err(|error| anyhow!(file.hide_secrets(&error.to_string())))
+            .map_err(|error| anyhow!("{error}"))
             .with_context(|| format!("{} does not start", file.name))?;
         let took = began.elapsed().as_secs_f64();
         let built = if file.build.is_some() { "ran `build` and " } else { "" };

@@ -72,6 +72,7 @@ impl Workspace {
             .current_dir(&self.0)
             .env_clear()
             .env("HOME", self.0.path())
+            .env("TRIBUNAL_OPTION_PASSWORD", "example-pw")
             .env("PATH", format!("{}:/usr/bin:/bin", self.path("bin").display()))
             .output()
             .expect("it runs");

@@ -143,10 +143,14 @@ fn parse_line(line: Vec<u8>) -> Result<(Message, String), BadLine> {
     }
 }
 
-/// Returns the beginning of a child's output, in one line of printable characters.
+/// Returns the beginning of a child's output, in one line of printable characters and without secrets.
 pub fn excerpt(bytes: &[u8]) -> String {
     // A character has at most four bytes.
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(4 * SHOWN_MAX)]);
+    let text = match bytes.len() > 4 * SHOWN_MAX {
+        true => tribunal_secrets::hide_truncated(&text),
+        false => tribunal_secrets::hide(&text),
+    };
     let mut shown: String = text
         .trim()
         .chars()

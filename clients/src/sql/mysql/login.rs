@@ -106,7 +106,7 @@ impl MysqlLogin {
         Ok(Self {
             candidates: CandidateAddresses::new(server_addresses(&settings, system_socket)?, None),
             user: user.unwrap_or_else(|| "root".to_owned()),
-            password: settings.get("password").map(Secret::new),
+            password: settings.get("password").map(Secret::marked),
             security: parse_security_options(&settings)?,
             notices: settings.notices,
             endpoint,

@@ -93,7 +93,7 @@ pub(super) fn find_password(file: &str, wanted: [&str; 4]) -> Option<Secret> {
             .iter()
             .zip(&fields)
             .all(|(wanted, own)| own == "*" || own == wanted);
-        fields.get(4).filter(|_| matches).map(Secret::new)
+        fields.get(4).filter(|_| matches).map(Secret::marked)
     })
 }
 

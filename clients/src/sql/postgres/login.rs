@@ -126,7 +126,7 @@ impl PostgresLogin {
         let mut addresses = Vec::new();
         let mut passwords = Vec::new();
         for (address, host, port) in server_addresses(&settings)? {
-            let own = settings.get("password").map(Secret::new);
+            let own = settings.get("password").map(Secret::marked);
             passwords.push(own.or_else(|| find_password(&file, [&host, &port.to_string(), &database, &user])));
             addresses.push(address);
         }

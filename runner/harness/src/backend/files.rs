@@ -35,6 +35,7 @@ pub fn create_run_dir(test: &Test) -> Result<(RunDir, Schedule, PendingDigests),
         true => RunDir::create_within(runs_dir, name)?,
         false => RunDir::create(runs_dir, name, &spec.record.started, spec.seed)?,
     };
+    let dir = dir.hiding_secrets();
 
     let schedule = test.schedule();
     let manifest = Manifest {
@@ -157,9 +158,7 @@ pub(crate) fn check_and_report(
         table.save(&path).map_err(RunError::write(path))?;
     }
     if let Some(dumps) = &seen.holdings {
-        evidence::save_dumps(dumps, test.backend.system_file(), |node| {
-            dir.path().join(format!("nodes/{node}"))
-        })?;
+        evidence::save_dumps(dumps, |node| dir.path().join(format!("nodes/{node}")))?;
     }
 
     let real_nodes = (!spec.kind.is_simulated()).then_some(RealNodes {

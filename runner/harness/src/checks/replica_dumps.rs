@@ -14,6 +14,7 @@ use tribunal_history::text::listed;
 use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId};
 use tribunal_reports::outage::add_excerpt;
+use tribunal_secrets::hide;
 use tribunal_world_process::{Cluster, ToolRuntime};
 
 use crate::checks::agreement::grouped_by;
@@ -104,7 +105,7 @@ impl NodeDumps {
                 1 => "1 is".to_owned(),
                 number => format!("{} are", grouped(number as u64)),
             },
-            first.chars().take(80).collect::<String>(),
+            hide(first).chars().take(80).collect::<String>(),
             grouped_by(of_first)
         ))
     }
@@ -162,7 +163,7 @@ impl NodeDumps {
                 lines
                     .iter()
                     .take(LINES_MAX)
-                    .map(|line| format!("  {:.LINE_CHARS_MAX$}", line.replace('\n', " "))),
+                    .map(|line| format!("  {:.LINE_CHARS_MAX$}", hide(line).replace('\n', " "))),
             );
             shown.extend((lines.len() > LINES_MAX).then(|| "  …".to_owned()));
         }

@@ -28,6 +28,7 @@ use tribunal_world::ClusterRecorder;
 
 use crate::checks::status::StatusLog;
 use crate::support::nanos;
+use crate::support::secrets::without_secrets;
 use crate::support::threads::lock;
 use tribunal_history::status::{Status, StatusSample};
 
@@ -341,7 +342,7 @@ impl Recorder {
         }
         state.count += 1;
         let time_ns = nanos(self.elapsed());
-        let event = event(seq, time_ns, &mut state.counts);
+        let event = without_secrets(event(seq, time_ns, &mut state.counts));
         if let Event::Invoke(_) = event {
             state.invocations.insert(self.client, seq);
             state.invocation_count += 1;

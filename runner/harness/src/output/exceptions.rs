@@ -42,10 +42,6 @@ impl SurvivedException {
     pub(super) fn is_before(&self, time_ns: u64) -> bool {
         self.first_ns <= time_ns
     }
-
-    pub(super) fn hide_secrets(&mut self, hide: impl Fn(&str) -> String) {
-        self.message = hide(&self.message);
-    }
 }
 
 impl fmt::Display for SurvivedException {
@@ -97,7 +93,7 @@ pub(super) fn survived_exceptions(
     described.collect()
 }
 
-/// The error of an exit is stored without secrets, so only its beginning may match.
+/// The error of an exit may be shortened, so only its beginning must match.
 fn is_same_error(exit: &NodeExit, message: &str) -> bool {
     let words = |text| crate::verdict::stable_words(text, crate::verdict::WORDS_SHOWN);
     exit.cause().error().is_some_and(|error| words(error) == words(message))

@@ -3,8 +3,10 @@
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use tribunal_history::file;
+use tribunal_history::log::STAMPED_SUFFIX;
 
 pub use crate::support::STAMP;
 
@@ -16,6 +18,27 @@ pub const LATEST: &str = "latest";
 pub struct RunDir {
     path: PathBuf,
     name: String,
+    _cleanup: Option<Arc<SecretCleanup>>,
+}
+
+/// When it is dropped, hides the secrets in the files that programs have written into a run directory.
+#[derive(Debug)]
+struct SecretCleanup(PathBuf);
+
+impl Drop for SecretCleanup {
+    fn drop(&mut self) {
+        if let Err(error) = tribunal_secrets::hide_in_files(&self.0, is_written_by_program) {
+            // The run is over, so there is no report or display left to tell.
+            let _ = writeln!(io::stderr(), "warning: a file may still have a secret: {error}");
+        }
+    }
+}
+
+/// Tribunal's own files never get a secret, and replacing a number in them would break their formats.
+fn is_written_by_program(path: &Path) -> bool {
+    let is_of_nodes = path.iter().any(|part| part == "nodes");
+    let is_stamped = path.to_string_lossy().ends_with(&format!("log{STAMPED_SUFFIX}"));
+    is_of_nodes && !is_stamped || path.extension().is_some_and(|extension| extension == "log")
 }
 
 /// The error that the run directory could not be made.
@@ -43,11 +66,7 @@ pub fn mark_as_newest(dir: &Path) -> Result<(), RunDirError> {
     touched.map_err(|source| RunDirError { path, source })?;
 
     let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    RunDir {
-        path: dir.to_owned(),
-        name,
-    }
-    .link_latest()
+    RunDir::at(dir.to_owned(), name).link_latest()
 }
 
 fn check_writable(directory: &Path) -> io::Result<()> {
@@ -84,7 +103,7 @@ impl RunDir {
             match file::create_dir(&path) {
                 Ok(()) => {
                     check_writable(&path).map_err(failed(&path))?;
-                    return Ok(Self { path, name: own });
+                    return Ok(Self::at(path, own));
                 }
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(failed(&path)(error)),
@@ -99,12 +118,22 @@ impl RunDir {
     pub(crate) fn create_within(parent: &Path, name: &str) -> Result<Self, RunDirError> {
         let path = parent.join(name);
         match file::create_dir(&path) {
-            Ok(()) => Ok(Self {
-                path,
-                name: name.to_owned(),
-            }),
+            Ok(()) => Ok(Self::at(path, name.to_owned())),
             Err(source) => Err(RunDirError { path, source }),
         }
+    }
+
+    fn at(path: PathBuf, name: String) -> Self {
+        let _cleanup = None;
+        Self { path, name, _cleanup }
+    }
+
+    /// Hides the secrets in the logs and the data of programs once the last clone is dropped, however the run ends. Checks
+    /// read the originals until then.
+    #[must_use]
+    pub fn hiding_secrets(self) -> Self {
+        let _cleanup = Some(Arc::new(SecretCleanup(self.path.clone())));
+        Self { _cleanup, ..self }
     }
 
     /// Points `latest` at this run, atomically.

@@ -3,6 +3,7 @@
 mod cpu_usage;
 pub mod job_limit;
 pub mod program;
+pub mod secrets;
 pub mod threads;
 pub mod user_program;
 pub mod waiting;

@@ -15,6 +15,7 @@ use tempfile::NamedTempFile;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tribunal_maelstrom::{BadLine, Lines, excerpt};
+use tribunal_secrets::hide;
 use tribunal_world_process::supervisor::{ChildError, SupervisedChild};
 use tribunal_world_process::{Launch, Spawner, helper, log_tail};
 
@@ -38,7 +39,8 @@ pub(crate) struct UserProgram {
 impl UserProgram {
     /// Starts `command` in `directory`. `role` is what errors call it, such as "check".
     pub(crate) fn start(role: &str, command: &[OsString], directory: &Path) -> Result<Self, String> {
-        let title = format!("the {role} `{}`", command.iter().map(|word| word.display()).join(" "));
+        let line = command.iter().map(|word| word.display()).join(" ");
+        let title = format!("the {role} `{}`", hide(&line));
         let cannot_start = |error: &dyn Display| format!("cannot start {title}: {error}");
         let (program, arguments) = command
             .split_first()
@@ -102,7 +104,11 @@ impl UserProgram {
                 None => "did not respond in time".to_owned(),
                 Some(Ok(line)) => match serde_json::from_slice(&line) {
                     Ok(value) => return Ok(Some(value)),
-                    Err(error) => format!("printed an invalid line ({error}): {}", excerpt(&line)),
+                    Err(error) => format!(
+                        "printed an invalid line ({}): {}",
+                        hide(&error.to_string()),
+                        excerpt(&line)
+                    ),
                 },
                 // It has until the deadline to exit.
                 Some(Err(ChildError::ClosedOutput)) => continue,

@@ -182,7 +182,7 @@ impl Assessed {
         property
     }
 
-    /// Replaces each note. The output layer does that to hide secrets.
+    /// Replaces each note. The output layer does that to give the nodes their names.
     pub(crate) fn reword(&mut self, reword: impl Fn(&Note) -> Note) {
         let Assessment {
             conclusion,

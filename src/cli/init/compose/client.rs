@@ -27,6 +27,9 @@ command = "python3 client.py {client}"
 functions.register = ["read", "write", "cas"]
 "#;
 
+/// The default of a secret option that takes its value from a variable.
+const FROM_ENVIRONMENT: &str = "...";
+
 /// Commands and settings with which a project forms its cluster.
 const SETUP_MARKERS: [&str; 7] = [
     "--cluster create",
@@ -75,10 +78,7 @@ impl ClientConfig {
                 notes: vec!["client: the built-in one for etcd's API".to_owned()],
             },
             None if name == "minio" => Self {
-                text: format!(
-                    "ready = \"@client\"\n\n[client]\napi = \"s3\"\nurl = \"{}\"\n",
-                    login.as_ref().unwrap_or(&login::MINIO_DEFAULT).bucket_url()
-                ),
+                text: minio_client(login.as_ref()),
                 files: Vec::new(),
                 notes: vec!["client: the built-in one for S3".to_owned()],
             },
@@ -91,6 +91,10 @@ impl ClientConfig {
             },
         };
         let is_used = |word: &&str| nodes.services.iter().any(|service| service.mentions_any(&[word]));
+        let has_option = client.text.contains("{option.password}");
+        client
+            .notes
+            .extend(login.iter().filter(|_| has_option).map(Login::note));
         client.notes.extend(login::credentials_warning(nodes, login.as_ref()));
         let has_jetstream = [
             "-js",
@@ -180,9 +184,11 @@ impl ClientConfig {
             ("seaweedfs", Some(login)) => (Some(("url", login.bucket_url())), own_setup),
             _ => (None, own_setup),
         };
-        if let (Some(login), Some(options)) = (login, table.get_mut("options").and_then(Value::as_table_mut)) {
+        if let Some(login) = login {
+            let options = table.entry("options").or_insert(Table::new().into()).as_table_mut();
+            let options = options.context("`options` is not a table")?;
             options.insert("user".to_owned(), login.user.into());
-            options.insert("password".to_owned(), login.password.into());
+            options.insert("password".to_owned(), FROM_ENVIRONMENT.into());
         }
         // The shipped system is one server. Standbys accept no writes, and their reads are stale by design.
         let has_standbys = shipped.name == "postgres" && nodes.replica_count() > 1;
@@ -225,6 +231,17 @@ impl ClientConfig {
             notes,
         })
     }
+}
+
+fn minio_client(login: Option<&Login<'_>>) -> String {
+    let (options, url) = match login {
+        Some(login) => (format!("options.password = {FROM_ENVIRONMENT:?}\n"), login.bucket_url()),
+        None => (
+            String::new(),
+            login::bucket_url(&format!("{0}:{0}", login::MINIO_DEFAULT)),
+        ),
+    };
+    format!("{options}ready = \"@client\"\n\n[client]\napi = \"s3\"\nurl = \"{url}\"\n")
 }
 
 /// Returns `redis` for `redis-cluster`.

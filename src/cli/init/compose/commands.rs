@@ -60,9 +60,9 @@ fn fault_command(fault: &str, nodes: &ServiceGroup<'_>, login: Option<&Login<'_>
                 "mysqladmin"
             };
             let password = match login {
-                Some(login) if login.is_safe_in_command() => format!(" '--password={}'", login.password),
+                Some(login) if login.is_safe_in_command => " '--password={option.password}'",
                 Some(_) => return None,
-                None => String::new(),
+                None => "",
             };
             Some(format!(
                 "{program} --no-defaults -h {{host}} -P {{client_port}} -u root{password} flush-logs"

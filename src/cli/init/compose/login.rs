@@ -23,23 +23,23 @@ const PASSWORD_SETTINGS: [&str; 12] = [
 /// Settings with which the nodes demand TLS.
 const TLS_SETTINGS: [&str; 5] = ["--tls-port", "--tlscert", "requireTLS", "--cert-file", "ETCD_CERT_FILE"];
 
-/// The credentials of a MinIO server that is given none.
-pub(super) const MINIO_DEFAULT: Login<'_> = Login {
-    user: "minioadmin",
-    password: "minioadmin",
-};
+/// The user and the password of a MinIO server that is given none.
+pub(super) const MINIO_DEFAULT: &str = "minioadmin";
 
-/// The credentials of a client.
+/// The credentials of a client. The password is not kept: a system file takes it from the option `password`.
 #[derive(Debug)]
 pub(super) struct Login<'a> {
     pub(super) user: &'a str,
-    pub(super) password: &'a str,
+    /// The setting of the nodes that has the password.
+    setting: &'static str,
+    /// True if a command can have the user and the password as they are, and not only a URL that encodes them.
+    pub(super) is_safe_in_command: bool,
 }
 
 impl<'a> Login<'a> {
     /// Returns the credentials for a family of shipped systems, if the settings of the nodes spell out a password.
     pub(super) fn find(family: &str, nodes: &ServiceGroup<'a>) -> Option<Self> {
-        let (default_user, users, passwords): (_, &[&str], &[&str]) = match family {
+        let (default_user, users, passwords): (_, &[&'static str], &[&'static str]) = match family {
             "redis" => ("default", &[], &["requirepass", "REDIS_PASSWORD"]),
             "nats" => ("nats", &["user", "NATS_USERNAME"], &["pass", "NATS_PASSWORD"]),
             "mongodb" => (
@@ -58,36 +58,30 @@ impl<'a> Login<'a> {
             ),
             "mariadb" => ("root", &[], &["MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD"]),
             "minio" | "seaweedfs" => (
-                MINIO_DEFAULT.user,
+                MINIO_DEFAULT,
                 &["MINIO_ROOT_USER", "MINIO_ACCESS_KEY", "AWS_ACCESS_KEY_ID"],
                 &["MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY", "AWS_SECRET_ACCESS_KEY"],
             ),
             _ => return None,
         };
-        let first = |keys: &[&str]| {
+        let first = |keys: &[&'static str]| {
             keys.iter().find_map(|key| {
                 let mut values = nodes.services.iter().flat_map(|service| service.setting_values(key));
                 // Anything else is a variable of the container's shell, or the next flag.
-                values.find(|value| !value.starts_with(['$', '-']))
+                Some((*key, values.find(|value| !value.starts_with(['$', '-']))?))
             })
         };
+        let user = first(users).map_or(default_user, |(_, user)| user);
+        let (setting, password) = first(passwords)?;
         let login = Self {
-            user: first(users).unwrap_or(default_user),
-            password: first(passwords)?,
+            user,
+            setting,
+            is_safe_in_command: [user, password].into_iter().all(fits_in_option),
         };
 
         // The other clients take a URL, which can encode any character.
         let is_argument = ["redis", "nats"].contains(&family);
-        (!is_argument || login.is_safe_in_command()).then_some(login)
-    }
-
-    /// Returns true if a system file can have the credentials in a command or an option, as they are. Options reject
-    /// backslashes, and a word in braces is a placeholder.
-    pub(super) fn is_safe_in_command(&self) -> bool {
-        [self.user, self.password].iter().all(|text| {
-            let has_braces = text.split_once('{').is_some_and(|(_, rest)| rest.contains('}'));
-            !has_braces && !text.contains('\\')
-        })
+        (!is_argument || login.is_safe_in_command).then_some(login)
     }
 
     /// Returns the URL of each node, without a path.
@@ -97,16 +91,42 @@ impl<'a> Login<'a> {
 
     /// Returns the URL of a bucket on each node.
     pub(super) fn bucket_url(&self) -> String {
-        format!("s3://{}@tribunal?endpoint=http://{{client}}", self.url_userinfo())
+        bucket_url(&self.url_userinfo())
     }
 
     fn url_userinfo(&self) -> String {
-        let [user, password] = [self.user, self.password].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
-        format!("{user}:{password}")
+        format!(
+            "{}:{{option.password}}",
+            utf8_percent_encode(self.user, NON_ALPHANUMERIC)
+        )
+    }
+
+    /// Returns the sentence that tells the user how to supply the password.
+    pub(super) fn note(&self) -> String {
+        let form = if self.is_safe_in_command {
+            ""
+        } else {
+            "percent-encoded "
+        };
+        format!(
+            "password: not copied; before a test, set the variable TRIBUNAL_OPTION_PASSWORD to the {form}value of `{}`",
+            self.setting
+        )
     }
 }
 
-/// Returns a warning about the password in the system file, or about access that the client lacks.
+/// Returns the URL of a bucket on each node, for `KEY:SECRET`.
+pub(super) fn bucket_url(userinfo: &str) -> String {
+    format!("s3://{userinfo}@tribunal?endpoint=http://{{client}}")
+}
+
+/// Options reject quotes and backslashes, and a word in braces is a placeholder.
+fn fits_in_option(text: &str) -> bool {
+    let has_braces = text.split_once('{').is_some_and(|(_, rest)| rest.contains('}'));
+    !has_braces && !text.contains(['\\', '"', '\''])
+}
+
+/// Returns a warning about access that the client lacks.
 pub(super) fn credentials_warning(nodes: &ServiceGroup<'_>, login: Option<&Login<'_>>) -> Option<String> {
     let is_used = |word: &&str| nodes.services.iter().any(|service| service.mentions_any(&[word]));
     let tls = TLS_SETTINGS.into_iter().find(is_used).map(|word| (word, "TLS"));
@@ -119,16 +139,9 @@ pub(super) fn credentials_warning(nodes: &ServiceGroup<'_>, login: Option<&Login
     let mut settings = PASSWORD_SETTINGS.into_iter().chain(in_files.iter().map(String::as_str));
     let password = settings.find(is_used).or(block);
     let password = password.filter(|_| login.is_none());
-    match tls.or(password.map(|word| (word, "credentials"))) {
-        Some((word, missing)) => Some(format!(
-            "warning: the nodes set `{word}`, but the client has no {missing}; change the client, or remove the setting in \
-             an override file"
-        )),
-        None => login.map(|login| {
-            format!(
-                "warning: the system file has a copy of the password of the user {:?}",
-                login.user
-            )
-        }),
-    }
+    let (word, missing) = tls.or(password.map(|word| (word, "credentials")))?;
+    Some(format!(
+        "warning: the nodes set `{word}`, but the client has no {missing}; change the client, or remove the setting in an \
+         override file"
+    ))
 }

@@ -206,13 +206,6 @@ impl Cluster {
         declared.map(|client| client.take_transcript()).unwrap_or_default()
     }
 
-    /// Removes the passwords in the system's options from a text.
-    pub fn hide_secrets(&self, text: &str) -> String {
-        self.layout
-            .system_file()
-            .map_or_else(|| text.to_owned(), |file| file.hide_secrets(text))
-    }
-
     /// Runs the system file's `leader` on one node.
     pub async fn ask_for_leader(&self, file: &crate::system::file::SystemFile, node: NodeId) -> LeaderAnswer {
         let answer = self.target.monitor.probes.ask_for_leader(file, node).await;

@@ -218,12 +218,6 @@ impl RecordedCluster {
         ))
     }
 
-    /// Returns a text from the nodes without the secret options of their system file.
-    pub fn hide_secrets(&self, text: &str) -> String {
-        let file = self.0.layout.system_file();
-        tribunal_clients::redact_message(&file.map_or_else(|| text.to_owned(), |file| file.hide_secrets(text)))
-    }
-
     /// Kills nodes, and waits until they are gone.
     pub async fn kill(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
         self.0.target.supervisor.kill(nodes).await.map(drop)

@@ -1,10 +1,11 @@
 //! Follows the logs of a run's nodes, and stamps each line with the time of the run.
 //!
 //! Nodes append to their logs directly, so a slow reader never blocks them, and no line is lost if Tribunal dies. A
-//! thread sleeps on inotify, reads what was appended, and writes it to a stamped copy ([`tribunal_history::log`]). A
+//! thread sleeps on inotify, reads what was appended, and writes it to a stamped copy ([`tribunal_history::log`]), without secrets. A
 //! stamp is therefore never earlier than its line, and later by the time that this thread needs to be scheduled.
 //! Where inotify is not available, the thread polls.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Seek as _, Write as _};
@@ -18,6 +19,7 @@ use std::time::Duration;
 use inotify::{EventMask, Inotify, WatchDescriptor, WatchMask, Watches};
 use tribunal_history::log::{LINE_BYTES_MAX, LogLine, STAMPED_SUFFIX, node_of};
 use tribunal_history::{NodeId, file};
+use tribunal_secrets::{hide, hide_truncated};
 
 use crate::support::harness::Harness;
 
@@ -282,8 +284,15 @@ impl FollowedLog {
         let time_ns = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
         let text = String::from_utf8_lossy(&self.line);
         let mut line = LogLine::new(self.node, time_ns, text.trim_end_matches('\r'));
+        let is_truncated = self.line.len() == LINE_BYTES_MAX;
         self.line.clear();
+
+        // Triggers match the original.
         feed.publish(&line);
+        let hide = if is_truncated { hide_truncated } else { hide };
+        if let Cow::Owned(hidden) = hide(&line.text) {
+            line.text = hidden;
+        }
         if self.stamped_bytes >= STAMPED_BYTES_MAX {
             return Ok(());
         }

@@ -15,7 +15,7 @@ use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{self, Stdio};
-use std::sync::mpsc;
+use std::sync::{Once, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -94,6 +94,14 @@ impl Spawner {
     }
 
     fn start_thread(trampoline: PathBuf, has_keepers: bool) -> Result<Self, WorldError> {
+        // Every child inherits these, and may print them.
+        static MARKED_VARIABLES: Once = Once::new();
+        MARKED_VARIABLES.call_once(|| {
+            for (name, value) in std::env::vars_os() {
+                tribunal_secrets::mark_setting(&name.to_string_lossy(), &value.to_string_lossy());
+            }
+        });
+
         let (requests, inbox) = mpsc::channel::<SpawnRequest>();
         let program = trampoline.clone();
         thread::Builder::new()

@@ -5,6 +5,7 @@ use sha2::{Digest as _, Sha256};
 use tribunal_history::NodeId;
 use tribunal_history::status::{NodeRole, Status};
 use tribunal_maelstrom::excerpt;
+use tribunal_secrets::hide_in_data;
 
 /// The names of the fields.
 pub(crate) const FIELDS: [&str; 8] = ["role", "leader", "id", "term", "last", "commit", "applied", "digest"];
@@ -103,7 +104,7 @@ pub(crate) fn parse_status(
     status.last = number("last")?;
     status.commit = number("commit")?;
     status.applied = number("applied")?;
-    status.digest = field("digest").map(bounded_digest);
+    status.digest = field("digest").map(|digest| bounded_digest(hide_in_data(&digest).into_owned()));
     Ok(status)
 }
 

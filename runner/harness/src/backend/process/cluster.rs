@@ -29,7 +29,6 @@ use crate::execution::fault_target::RegistryTarget;
 use crate::execution::phases::PhaseRunner;
 use crate::execution::triggers::RunningTriggers;
 use crate::execution::{ActiveRun, Stage};
-use crate::output::evidence::redact;
 use crate::support::nanos;
 use crate::support::threads::run_blocking;
 use crate::support::waiting::{unless_stopped, with_timeout};
@@ -82,8 +81,6 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
                 .filter(|_| matches!(error, WorldError::NotReady { .. }));
             let overload = overload.map_or_else(String::new, |overload| format!(", possibly because {overload}"));
             let error = format!("the system could not be started{overload}: {error}");
-            // It may quote a log in which a node prints its arguments.
-            let error = system.file().map(|file| file.hide_secrets(&error)).unwrap_or(error);
             seen.harness_errors.push(error);
             return seen;
         }
@@ -96,8 +93,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
     let refined = run.refined_spec();
     let phases = run_phases(&cluster, ActiveRun { spec: &refined, ..run }, &mut seen);
     monitor_cluster(run, Some(&cluster), phases).await;
-    let hide = |text: &str| redact(text, system.file());
-    seen.exits = Vec::from_iter(cluster.crashes().into_iter().map(|exit| exit.redacted(hide)));
+    seen.exits = cluster.crashes();
     seen.power_losses = cluster.power_losses();
     seen.nodes_without_files = cluster.nodes_without_files();
     if spec.cluster.has_volatile_disks {

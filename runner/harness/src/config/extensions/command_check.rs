@@ -125,7 +125,13 @@ impl Check for CommandCheck {
             .take(history.options().findings_max.max(1))
             .map(|(ids, message)| {
                 let operations = ids.iter().rev().take(DRAWN_MAX).map(|id| &history.operations()[*id]);
-                CheckResult::violation(message.chars().take(MESSAGE_CHARS_MAX).collect::<String>(), operations)
+                CheckResult::violation(
+                    tribunal_secrets::hide(message)
+                        .chars()
+                        .take(MESSAGE_CHARS_MAX)
+                        .collect::<String>(),
+                    operations,
+                )
             });
         match shown.reduce(CheckResult::and) {
             Some(mut result) if findings.len() > 1 => {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use regex_lite::Regex;
 use tribunal_maelstrom::excerpt;
 use tribunal_reports::plural;
+use tribunal_secrets::{hide, hide_in_data};
 use tribunal_world_process::system::file::Spanned;
 
 use super::{SpannedError, property_id};
@@ -75,7 +76,9 @@ impl LogRules {
                     *count += 1;
                     if first.is_empty() {
                         // An excerpt is short, so start it close to the match.
-                        let from = line.floor_char_boundary(found.start().saturating_sub(40));
+                        let start = hide(&line[..found.start()]).len();
+                        let line = hide(line);
+                        let from = line.floor_char_boundary(start.saturating_sub(40));
                         *first = format!(
                             "{name} logged \"{}\" (nodes/{name}/log, line {number})",
                             excerpt(&line.as_bytes()[from..])
@@ -96,6 +99,7 @@ impl LogRules {
     pub(crate) fn assess(&self, matches: &LogMatches) -> Vec<CheckResult> {
         let results = self.0.iter().enumerate().map(|(index, rule)| {
             let (count, first) = matches.by_rule.get(&index).cloned().unwrap_or_default();
+            let pattern = hide_in_data(rule.pattern.as_str());
             let absent = format!("no match in {}", plural(matches.lines, "line"));
             let result = match (&matches.error, count, rule.is_forbidden) {
                 (Some(error), 0, _) => CheckResult::error(error.clone()),
@@ -106,7 +110,7 @@ impl LogRules {
                 )),
                 (_, _, true) => CheckResult::violation(first, []),
                 (_, _, false) => {
-                    let reason = format!("no node logged /{}/: {absent}", rule.pattern);
+                    let reason = format!("no node logged /{pattern}/: {absent}");
                     let logged = Assessment::pass_if_observed(
                         count,
                         |lines| format!("{}; first: {first}", lines.format_with_noun("line")),
@@ -123,10 +127,7 @@ impl LogRules {
                 true => ("log-never", "No node logs"),
                 false => ("log-at-least-once", "A node logs"),
             };
-            result.with_id_and_title(
-                &property_id(id, rule.pattern.as_str()),
-                format!("{title} /{}/", rule.pattern),
-            )
+            result.with_id_and_title(&property_id(id, &pattern), format!("{title} /{pattern}/"))
         });
         results.collect()
     }

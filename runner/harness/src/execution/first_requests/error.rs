@@ -110,12 +110,7 @@ impl FailedRequest {
 
     pub(crate) fn to_error(&self, settings: &FirstRequests<'_>, works_elsewhere: bool) -> SetupError {
         let detail = format!("{}; {}", self.describe(), self.remedy(settings, works_elsewhere));
-        SetupError {
-            detail: settings
-                .cluster
-                .map(|cluster| cluster.hide_secrets(&detail))
-                .unwrap_or(detail),
-        }
+        SetupError { detail }
     }
 
     fn describe(&self) -> String {

@@ -21,7 +21,6 @@ pub use self::headline::describe_finding;
 pub use self::headline::headline;
 use self::lanes::ClusterView;
 use self::power_failures::PowerFailures;
-use super::evidence::redact;
 use super::exceptions::survived_exceptions;
 use super::results::{RenderedTest, TestResults};
 use crate::checks::observations::ENDED_BEFORE_FINAL_READS;
@@ -40,7 +39,7 @@ const CRASHES_MAX: usize = 5;
 /// What a report can draw on beside the results.
 #[derive(Clone, Copy, Default)]
 pub struct Sources<'a> {
-    /// The system file, whose secrets must not show.
+    /// The system file.
     pub file: Option<&'a SystemFile>,
     /// The names that n1, n2 and so on have outside of Tribunal.
     pub node_names: &'a [String],
@@ -119,18 +118,15 @@ impl TestResults {
     pub fn render(mut self, policy: &ExitPolicy, sources: Sources<'_>) -> RenderedTest {
         self.causes.resize(self.findings.len(), None);
         if let Some(nodes) = sources.real_nodes {
-            self.add_outage_findings(nodes, sources.file);
+            self.add_outage_findings(nodes);
             self.course.exceptions = survived_exceptions(nodes.events, nodes.dir, self.run.nodes, &self.course.exits);
         }
         let mut failures = identify_failures(&self.properties, &self.findings, &self.causes);
 
-        let reword = |text: &str| redact(&node_names::with_names(text, sources.node_names), sources.file);
-        let mut explained = self.explain_findings(sources);
+        let reword = |text: &str| node_names::with_names(text, sources.node_names);
+        let explained = self.explain_findings(sources);
         for failure in &mut failures {
             failure.finding = failure.finding.map(|index| explained.positions[index]);
-        }
-        for step in explained.lanes.iter_mut().flatten().flat_map(|lanes| &mut lanes.steps) {
-            step.text = redact(&step.text, sources.file);
         }
         let findings = explained.findings.into_iter().map(|finding| Finding {
             sentence: reword(&finding.sentence),
@@ -139,9 +135,6 @@ impl TestResults {
         });
         let findings = findings.collect();
 
-        for exception in &mut self.course.exceptions {
-            exception.hide_secrets(|text| redact(text, sources.file));
-        }
         let mut properties = [&self.properties[..], &self.notes(sources)].concat();
         for property in &mut properties {
             property.reword(|note| reword(note.as_text_to_render()).into());
@@ -173,7 +166,7 @@ impl TestResults {
     }
 
     /// Adds a finding for each different crash, or else one for an outage, whose cause only the logs can name.
-    fn add_outage_findings(&mut self, nodes: RealNodes<'_>, file: Option<&SystemFile>) {
+    fn add_outage_findings(&mut self, nodes: RealNodes<'_>) {
         let violated = |wanted: BuiltInProperty| {
             let mut all = self.properties.iter();
             all.position(|one| wanted.matches(one) && one.verdict() == Outcome::Fail)
@@ -203,7 +196,7 @@ impl TestResults {
             let outage = (!has_crash && rank == 0).then(|| run().outage_finding(&property(&self.properties[index])));
             let (finding, error) = outage.unzip();
 
-            let cause = Cause::of_error(error.flatten().map(|error| redact(&error, file)).as_deref());
+            let cause = Cause::of_error(error.flatten().as_deref());
             let cause = self.properties[index].causes().iter().fold(cause, Cause::and);
             self.properties[index].set_causes(vec![cause]);
             self.causes.extend(finding.as_ref().map(|_| None));

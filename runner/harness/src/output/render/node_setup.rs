@@ -1,7 +1,6 @@
 //! What a report says about the system file, which its reader may not have.
 
 use itertools::Itertools as _;
-use regex_lite::Regex;
 use tribunal_history::report::FaultSummary;
 use tribunal_history::{AnomalyClass, Finding};
 use tribunal_reports::NODE_SETUP_PROPERTY;
@@ -17,8 +16,9 @@ const CONFIGURATIONS: [&str; 7] = [".conf", ".cfg", ".cnf", ".properties", ".tom
 const LINES_MAX: usize = 40;
 const LINE_CHARS_MAX: usize = 600;
 
+/// Quotes the templates that the user wrote, so options show as their placeholders.
 pub(super) fn note(file: &SystemFile) -> Option<Assessed> {
-    let document: toml::Table = file.text().parse().ok()?;
+    let document: toml::Table = file.source().parse().ok()?;
     let roles = document
         .get("role")
         .and_then(toml::Value::as_table)
@@ -39,7 +39,7 @@ pub(super) fn note(file: &SystemFile) -> Option<Assessed> {
         .filter_map(|(name, text)| {
             Some(format!(
                 "{name}: {}",
-                without_secrets(text.as_str()?.trim()).replace('\n', "\n  ")
+                tribunal_secrets::hide(text.as_str()?.trim()).replace('\n', "\n  ")
             ))
         })
         .join("\n");
@@ -95,29 +95,5 @@ pub(super) fn add_likely_mistakes(findings: &mut [Finding], faults: &[FaultSumma
         let is_surprise = file.client.has_stale_followers && first.class == AnomalyClass::StaleRead;
         let lines = Vec::from_iter(is_surprise.then(|| former_leader.to_owned()));
         add_excerpt(first, "The system file sets `stale_followers`", &lines);
-    }
-}
-
-/// A command or a configuration can have a password of its own, which no option declares.
-fn without_secrets(command: &str) -> String {
-    let value = Regex::new(
-        r#"(?i)((?:pass|pwd|secret|token|auth|key|credential|encrypt)[\w.-]*['"]?[=:\s]+)('[^']*'|"[^"]*"|[^\s-]\S*)"#,
-    );
-    value
-        .expect("a valid pattern")
-        .replace_all(command, "$1...")
-        .into_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn command_loses_only_its_secrets() {
-        assert_eq!(
-            without_secrets("db --requirepass 'a b' --no-auth --sync no --API-KEY=c"),
-            "db --requirepass ... --no-auth --sync no --API-KEY=..."
-        );
     }
 }

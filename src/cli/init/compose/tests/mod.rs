@@ -35,7 +35,13 @@ fn init_project(
     let path = directory.path().join("store.toml");
     let text = generate_system_file("compose.yaml", &roles, &client);
     fs::write(&path, &text).expect("written");
-    validate_system(&path).map_err(|error| format!("{error}\n{text}"))?;
+    let options = if text.contains("{option.password}") {
+        ":password=p@s/s"
+    } else {
+        ""
+    };
+    validate_system(&directory.path().join(format!("store.toml{options}")))
+        .map_err(|error| format!("{error}\n{text}"))?;
     let mut roles = roles.iter().map(|NodeRole { group, ports }| {
         let mut nodes = group
             .services
@@ -127,7 +133,7 @@ fn infers_nodes_roles_and_ports_from_compose_project() {
   s3: {image: minio/minio, command: 'server --console-address :9001 /data', scale: 4,
        environment: {MINIO_ACCESS_KEY: key, MINIO_SECRET_KEY: a/b}}",
             "minio s3:9000",
-            "s3://key:a%2Fb@",
+            "s3://key:{option.password}@",
         ),
     ] {
         let (nodes, text) = init(services, &files, &UserChoices::default()).expect(expected);
@@ -228,18 +234,15 @@ fn adds_cluster_setup_only_if_project_has_none() {
 #[test]
 fn the_client_gets_the_credentials_of_the_nodes() {
     for (settings, expected) in [
-        (
-            "image: nats, command: -js --user app --pass p@ss",
-            "password = \"p@ss\"",
-        ),
+        ("image: nats, command: -js --user app --pass p@ss", "password = \"...\""),
         ("image: nats, command: -js --auth token", "has no credentials"),
         (
             "image: mongo, environment: [MONGO_INITDB_ROOT_PASSWORD=p@ss]",
-            "mongodb://root:p%40ss@{client}",
+            "mongodb://root:{option.password}@{client}",
         ),
         (
             "image: postgres, environment: {POSTGRES_USER: app, POSTGRES_PASSWORD: '{x}'}",
-            "postgres://app:%7Bx%7D@{client}/",
+            "the percent-encoded value of `POSTGRES_PASSWORD`",
         ),
         ("image: redis, command: '--requirepass a{b}'", "has no credentials"),
         (r"image: nats, command: -js --user a --pass b\c", "has no credentials"),
@@ -254,7 +257,7 @@ fn the_client_gets_the_credentials_of_the_nodes() {
         ("image: postgres", "route = \"leader\""),
         (
             "image: mariadb, environment: [MYSQL_ROOT_PASSWORD=x]",
-            "mysql://root:x@{client}",
+            "mysql://root:{option.password}@{client}",
         ),
         ("image: redis, command: --requirepass x --tls-port 1", "has no TLS"),
     ] {
@@ -264,7 +267,7 @@ fn the_client_gets_the_credentials_of_the_nodes() {
             &UserChoices::default(),
         )
         .expect(settings);
-        assert!(text.contains(expected), "{text}");
+        assert!(text.contains(expected) && !text.contains("p@ss"), "{text}");
     }
 }
 

@@ -71,6 +71,8 @@ fn shipped_systems_load_and_use_only_programs_in_their_images() {
             .unwrap_or_else(|error| panic!("{name}: {error}"));
         let written: Table = text.parse().expect("TOML");
 
+        assert!(!text.replace("%2D", "-").contains(PASSWORD), "{name}:\n{text}");
+
         // Only the client port is known, and Tribunal's directories are not in the container.
         for placeholder in ["{peer", "{link", "{data}", "{folder}"] {
             assert!(!text.contains(placeholder), "{name} uses {placeholder}:\n{text}");
@@ -85,9 +87,8 @@ fn shipped_systems_load_and_use_only_programs_in_their_images() {
             );
             assert!(command.contains("{client"), "{name} assumes a port: {command}");
 
-            let filled = command.replace("{option.password}", PASSWORD).replace("%2D", "-");
             assert_eq!(
-                filled.contains(PASSWORD),
+                command.contains("{option.password}"),
                 project.contains(PASSWORD),
                 "{name}: {command}"
             );

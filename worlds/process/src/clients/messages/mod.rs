@@ -14,9 +14,11 @@ pub(crate) use command::{ClientProcessConfig, CommandClient};
 pub(crate) use padding::Padding;
 pub(crate) use routing::KnownLeader;
 use routing::Router;
+use serde_json::Value;
 use tribunal_clients::BuiltInClient;
 use tribunal_history::NodeId;
 use tribunal_maelstrom::{Body, ErrorCode};
+use tribunal_secrets::hide_in_place;
 use tribunal_workload::{Call, Client, Exchange, Failure, Response};
 
 use crate::clients::declared::DeclaredClient;
@@ -30,7 +32,8 @@ pub struct ProtocolErrors(Arc<Mutex<BTreeMap<String, u64>>>);
 
 impl ProtocolErrors {
     /// Counts an error.
-    pub fn note(&self, what: String) {
+    pub fn note(&self, mut what: String) {
+        hide_in_place(&mut what);
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let has_room = known.len() < PROTOCOL_ERRORS_MAX || known.contains_key(&what);
         let what = if has_room { what } else { "something else".to_owned() };
@@ -63,20 +66,40 @@ pub(crate) enum Transport {
 
 impl Transport {
     async fn ensure_ready(&mut self, within: Duration) -> Result<(), Failure> {
-        match self {
+        let ready = match self {
             Self::Command(client) => client.ensure_process_ready(within).await,
             Self::BuiltIn(connection) => connection.ensure_connected(within).await,
             Self::Declared(client) => client.ensure_connected(within).await,
-        }
+        };
+        ready.map_err(without_secrets)
     }
 
     async fn send_request(&mut self, body: Body, within: Duration) -> Result<Body, Failure> {
-        match self {
+        let response = match self {
             Self::Command(client) => client.send_request(body, within).await,
             Self::BuiltIn(connection) => connection.send_request(&body, within).await,
             Self::Declared(client) => client.send_request(&body, within).await,
+        };
+
+        let mut response = response.map_err(without_secrets)?;
+        if response.as_error().is_some()
+            && let Some(Value::String(text)) = response.0.get_mut("text")
+        {
+            hide_in_place(text);
         }
+        Ok(response)
     }
+}
+
+fn without_secrets(mut failure: Failure) -> Failure {
+    match &mut failure {
+        Failure::NotSent(text)
+        | Failure::Broken(text)
+        | Failure::Indefinite { text, .. }
+        | Failure::Status { message: text, .. } => hide_in_place(text),
+        Failure::Deadline => {}
+    }
+    failure
 }
 
 impl MessageClient {

@@ -174,7 +174,7 @@ impl Engine {
                 let last = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
                 Err(EngineError::Failed {
                     command: title.to_owned(),
-                    message: last.chars().take(500).collect(),
+                    message: tribunal_secrets::hide(last).chars().take(500).collect(),
                 })
             }
             (None, _) => Err(EngineError::TimedOut {

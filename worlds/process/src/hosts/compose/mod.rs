@@ -27,6 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use serde_json::Value;
 use tribunal_history::{FaultKind, NodeId};
 
 use self::assertions::ContainerAssertions;
@@ -120,6 +121,7 @@ impl Project {
             .map(|profile| format!("--profile={profile}").into());
         let options: Vec<OsString> = files.chain(profiles).collect();
         let mut config = engine.project_config(&options)?;
+        mark_secrets(&config);
         let mounts = PrivateMounts::create(&mut config, &settings.mounts, &run_dir.join("mounts"))?;
         let mut isolated = rewrite::isolate_project(
             config,
@@ -282,6 +284,19 @@ impl Project {
             }
         }
         Ok(())
+    }
+}
+
+/// Marks the secrets in the variables and the commands of a project's services.
+fn mark_secrets(config: &Value) {
+    for (_, service) in config["services"].as_object().into_iter().flatten() {
+        for (name, value) in service["environment"].as_object().into_iter().flatten() {
+            tribunal_secrets::mark_setting(name, value.as_str().unwrap_or_default());
+        }
+        let words = ["entrypoint", "command"]
+            .into_iter()
+            .flat_map(|key| service[key].as_array().into_iter().flatten());
+        tribunal_secrets::mark_labeled(&Vec::from_iter(words.filter_map(Value::as_str)).join(" "));
     }
 }
 

@@ -46,9 +46,10 @@ impl Response {
 
 impl fmt::Display for Response {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let printable = self.text.chars().map(|c| if c.is_control() { ' ' } else { c });
+        let hidden = tribunal_secrets::hide(&self.text);
+        let printable = hidden.chars().map(|c| if c.is_control() { ' ' } else { c });
         let mut text: String = printable.take(SHOWN_CHARS_MAX).collect();
-        if self.text.chars().nth(SHOWN_CHARS_MAX).is_some() {
+        if hidden.chars().nth(SHOWN_CHARS_MAX).is_some() {
             text.push('…');
         }
 

@@ -20,7 +20,7 @@ impl SystemFileError {
             path: super::options::split_path_and_options(path).0.to_owned(),
             line: before.matches('\n').count() + 1,
             column: before[line_start..].chars().count() + 1,
-            message: redact_message(&super::options::hide_secrets(path, &message)),
+            message: redact_message(&tribunal_secrets::hide(&message)),
         }
     }
 }

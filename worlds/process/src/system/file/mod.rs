@@ -18,6 +18,7 @@ mod quorum;
 mod references;
 mod requires;
 mod roles;
+mod secrets;
 mod source;
 mod spanned;
 mod ssh;
@@ -266,11 +267,6 @@ impl SystemFile {
             && roles.all(|((one, _), (other, _))| {
                 one.image.is_none() && (&one.node, &one.env, &one.cwd) == (&other.node, &other.env, &other.cwd)
             })
-    }
-
-    /// Returns `text` without the values of this system's secret options.
-    pub fn hide_secrets(&self, text: &str) -> String {
-        options::hide_secrets(&self.path, text)
     }
 
     /// Returns true if the nodes run on SSH hosts or in containers, and not directly on this machine.

@@ -8,9 +8,11 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_clients::{is_redacted_option, redact_argument};
+use tribunal_secrets::is_secret_option;
 
 use super::Spanned;
 use super::error::{SpannedError, unknown_name_message};
@@ -23,6 +25,14 @@ const VALUE_MAX: usize = 4_096;
 
 /// Maximum size of a file after substitution, in bytes.
 const TEXT_MAX: usize = 2 << 20;
+
+/// The characters that are encoded in the password of a URL. A `%` stays, since the value may be encoded already.
+const IN_PASSWORD: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'%')
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 
 /// An option: its default value, or a table with its default and the values that it accepts.
 #[derive(Deserialize, JsonSchema)]
@@ -70,7 +80,7 @@ enum OptionError {
     #[error("an option in --system has no value; write options as NAME=VALUE,NAME=VALUE, without commas in a value")]
     MissingValueBesideSecret,
     #[error(
-        "option {name} is a secret, which results do not keep; set the environment variable {variable} to its value"
+        "option {name} is a secret whose value is not stored; set the environment variable {variable} to its value"
     )]
     MissingSecret { name: String, variable: String },
     #[error("option {name}: {}", unknown_name_message("value", value, known.iter().map(String::as_str)))]
@@ -83,19 +93,25 @@ enum OptionError {
 
 impl OptionEntry {
     /// Returns the text for the `given` value, or for the default.
-    fn resolve_value<'a>(&'a self, name: &str, given: Option<&'a str>) -> Result<&'a str, OptionError> {
-        let (value, values) = match self {
-            Self::Free(default) => return Ok(given.unwrap_or(default)),
-            Self::Choice { default, values } => (given.unwrap_or(default), values),
+    fn resolve_value(&self, name: &str, given: Option<&str>) -> Result<String, OptionError> {
+        let (Self::Free(default) | Self::Choice { default, .. }) = self;
+        let value = restore_secret(name, given.unwrap_or(default))?;
+        match is_secret_option(name, &value) {
+            true => tribunal_secrets::mark(&value),
+            false => tribunal_secrets::mark_labeled(&value),
+        }
+
+        let Self::Choice { values, .. } = self else {
+            return Ok(value);
         };
         let texts: BTreeMap<&str, &str> = match values {
             Choices::List(values) => values.iter().map(|value| (&**value, &**value)).collect(),
             Choices::Texts(texts) => texts.iter().map(|(value, text)| (&**value, &**text)).collect(),
         };
-        let text = texts.get(value).copied();
+        let text = texts.get(&*value).map(|text| (*text).to_owned());
         text.ok_or_else(|| OptionError::UnknownValue {
             name: name.to_owned(),
-            value: value.to_owned(),
+            value,
             known: texts.into_keys().map(str::to_owned).collect(),
         })
     }
@@ -129,7 +145,7 @@ fn parse_settings(settings: &str) -> Result<BTreeMap<&str, &str>, OptionError> {
     pairs.collect()
 }
 
-/// Returns the value of an option. One that results have redacted comes from the environment.
+/// Returns the value of an option. That of a secret written as `...` comes from the environment.
 fn restore_secret(name: &str, value: &str) -> Result<String, OptionError> {
     if !is_redacted_option(name, value) {
         return Ok(value.to_owned());
@@ -139,19 +155,6 @@ fn restore_secret(name: &str, value: &str) -> Result<String, OptionError> {
         name: name.to_owned(),
         variable,
     })
-}
-
-/// Returns `text` without the values of the secret options that `path` ends with.
-pub(super) fn hide_secrets(path: &Path, text: &str) -> String {
-    let mut text = text.to_owned();
-    for (name, value) in parse_settings(split_path_and_options(path).1).unwrap_or_default() {
-        if let Ok(value) = restore_secret(name, value)
-            && has_secret_option(&format!("{name}={value}"))
-        {
-            text = text.replace(&value, "...");
-        }
-    }
-    text
 }
 
 fn has_secret_option(settings: &str) -> bool {
@@ -170,7 +173,8 @@ pub(crate) fn sets_only_listed_values(text: &str, settings: &str) -> bool {
         .all(|name| matches!(entry(name), Some(OptionEntry::Choice { .. })))
 }
 
-/// Returns `text` with every `{option.NAME}` replaced by its value in `settings`, or else by its default.
+/// Returns `text` with every `{option.NAME}` replaced by its value in `settings`, or else by its default. Marks the
+/// secrets among those values, and in the result.
 pub(super) fn substitute(text: &str, settings: &str) -> Result<String, SpannedError> {
     let options = toml::from_str::<OnlyOptions>(text)
         .map_err(super::error::from_toml_error)?
@@ -190,8 +194,7 @@ pub(super) fn substitute(text: &str, settings: &str) -> Result<String, SpannedEr
     }
     let mut values = BTreeMap::new();
     for (name, entry) in &options {
-        let given = given.get(&**name).map(|value| restore_secret(name, value)).transpose();
-        let value = given.and_then(|given| entry.get_ref().resolve_value(name, given.as_deref()).map(str::to_owned));
+        let value = entry.get_ref().resolve_value(name, given.get(&**name).copied());
         let value = value.map_err(|error| (entry.span(), error.to_string()))?;
         if value.len() > VALUE_MAX || value.contains(|c: char| c.is_control() || "\"'\\".contains(c)) {
             let message = format!(
@@ -215,7 +218,11 @@ pub(super) fn substitute(text: &str, settings: &str) -> Result<String, SpannedEr
         };
         let value = values.get(name);
         let value = value.ok_or_else(|| (start..start, unknown_name_message("option", name, names())))?;
-        result.extend([before, value]);
+        result.push_str(before);
+        match is_password_of_url(&result, after) {
+            true => result.extend(utf8_percent_encode(value, IN_PASSWORD)),
+            false => result.push_str(value),
+        }
         if result.len() > TEXT_MAX {
             return Err((
                 start..start,
@@ -225,5 +232,14 @@ pub(super) fn substitute(text: &str, settings: &str) -> Result<String, SpannedEr
         rest = after;
     }
     result.push_str(rest);
+
+    super::secrets::mark_secrets(&result);
     Ok(result)
+}
+
+/// Returns true if the texts around a placeholder are `scheme://user:` and `@`.
+fn is_password_of_url(before: &str, after: &str) -> bool {
+    let user = || before.strip_suffix(':')?.rsplit_once("://").map(|(_, user)| user);
+    after.starts_with('@')
+        && user().is_some_and(|user| !user.contains(|c: char| c.is_whitespace() || "/:@\"'".contains(c)))
 }

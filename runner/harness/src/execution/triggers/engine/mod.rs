@@ -229,7 +229,7 @@ impl TriggerEngine {
 
     /// Handles a line that a node has logged.
     pub(crate) fn handle_log_line(&self, line: &LogLine) {
-        let kind = log::kind(&line.text);
+        let kind = log::kind(&tribunal_secrets::hide(&line.text));
         let mut state = self.lock();
         let point = format!("{LOG_PREFIX}{}", kind.trim());
         let is_point = !kind.trim().is_empty() && state.record.points.count_log_line(&point);

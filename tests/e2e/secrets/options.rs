@@ -1,5 +1,4 @@
 //! A password in an option of a system reaches the store, but no result and no terminal.
-#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
 use std::fs;
 use std::path::Path;
@@ -28,7 +27,7 @@ struct Project(TempDir);
 impl Project {
     fn new() -> Self {
         let project = Self(TempDir::new().unwrap());
-        project.write("server.py", include_str!("ports/server.py"));
+        project.write("server.py", include_str!("../ports/server.py"));
         project.write("go", "");
         project.write("store.toml", SYSTEM);
         project
