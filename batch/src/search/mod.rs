@@ -32,6 +32,7 @@ mod order;
 mod perform;
 mod reduce;
 mod requirements;
+mod scope;
 mod space;
 pub(crate) mod summary;
 mod test;

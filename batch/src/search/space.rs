@@ -3,24 +3,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use itertools::Itertools as _;
-use tribunal_checker::convergence::EVENTUAL;
 use tribunal_history::FaultKind;
 use tribunal_history::campaign::CampaignPlan;
-use tribunal_nemesis::{Script, walk};
+use tribunal_nemesis::walk;
 use tribunal_workload::definition::Protocol;
-use tribunal_world_process::DiskMode;
 
 use super::ingredient::{Ingredient, Ingredients};
 use super::load::HeavyLoad;
 use super::requirements::CoverageRequirements;
+use super::scope::{Scope, single_run_config, time_needed};
 use crate::batch::plan::sanitize_name;
-use tribunal_harness::backend::{Backend, Test};
+use tribunal_harness::backend::Backend;
 use tribunal_harness::config::capabilities::Leadership;
 use tribunal_harness::config::nemesis::trigger::{STALL, TOUR};
 use tribunal_harness::config::quorum::suitable_workloads;
-use tribunal_harness::config::resolve::{SequenceTooLong, needs_volatile_disk, slow_links};
+use tribunal_harness::config::resolve::{Feature, slow_links};
 use tribunal_harness::config::search_table::{SearchTable, ToleranceAssumption};
 use tribunal_harness::config::settings::values::FaultTiming;
 use tribunal_harness::config::spec::RunSpec;
@@ -176,7 +173,9 @@ pub(super) struct SearchSpace {
 
 impl SearchSpace {
     pub(crate) fn probe(given: &RunConfig) -> anyhow::Result<Self> {
-        let mut space = Self::probe_choices(given)?;
+        let scope = Scope::new(given)?;
+        let mut space = Self::new(given, &scope);
+        space.add_strategies(&scope);
         space.ingredients = space.list_ingredients();
         Ok(space)
     }
@@ -209,147 +208,20 @@ impl SearchSpace {
         all
     }
 
-    /// Finds the choices by resolving tests, so that it agrees with `tribunal run` on what is possible.
-    fn probe_choices(given: &RunConfig) -> anyhow::Result<Self> {
-        ensure!(
-            given.bandwidth.is_none(),
-            "a search chooses the bandwidth; set search.tolerates.slow_links = true, or use `tribunal run --bandwidth`"
-        );
-        ensure!(
-            !given.partial_partitions,
-            "set search.tolerates.partial_partitions = true, or use `tribunal run --partial-partitions`"
-        );
-        let base = &RunConfig {
-            filesystem: given.filesystem.clone().filter(|_| given.crash_test),
-            torn_sectors: given.torn_sectors && given.crash_test,
-            ..given.clone()
-        };
-        let registry = Registry::default();
-        let resolve = |change: &dyn Fn(&mut RunConfig)| {
-            let mut config = single_run_config(base);
-            change(&mut config);
-            let mut test = config.test(&registry);
-
-            // Unless the user has set the length of the tests, a sequence gets the time that it needs.
-            if let Some(needed) = time_needed(&test).filter(|_| base.time_limit.is_none()) {
-                config.time_limit = Some(needed);
-                test = config.test(&registry);
-            }
-            test
-        };
-        let Test {
-            backend, spec: usual, ..
-        } = resolve(&|_| {})?;
-        ensure!(
-            !usual.kind.is_simulated(),
-            "a search runs real processes; to search in simulation, use `tribunal simulate`"
-        );
-        let extensions = &usual.checks.extensions;
-        let with_workload = |name: &str| resolve(&|config| config.workload = Some(name.to_owned()));
-        let workloads: Vec<String> = match &base.workload {
-            Some(list) => {
-                let checked = list.split(',').map(|name| with_workload(name).map(|_| name.to_owned()));
-                checked.try_collect()?
-            }
-            None => {
-                let names = std::iter::once(usual.clients.workload.name());
-                let names = names
-                    .chain(registry.workloads().names())
-                    .chain(extensions.workload_names());
-                names
-                    .unique()
-                    .filter(|name| with_workload(name).is_ok())
-                    .map(str::to_owned)
-                    .collect()
-            }
-        };
-
-        let named = base.nemesis.as_ref().or(extensions.nemesis.faults.as_ref());
-        // A URL allows no faults, so there are none to list.
-        let is_narrowed = named.is_some_and(|list| list != "all") || !base.url.is_empty();
-        let widest = match is_narrowed {
-            true => usual.clone(),
-            false => {
-                resolve(&|config| config.nemesis = Some("all".to_owned()))
-                    .context("cannot list the faults")?
-                    .spec
-            }
-        };
-        let mut forbidden = extensions.search.not_tolerated.clone();
-        if is_narrowed {
-            let requested = widest
-                .nemesis
-                .kinds
-                .iter()
-                .filter_map(|kind| ToleranceAssumption::from_fault_kind(*kind));
-            requested.for_each(|assumption| _ = forbidden.remove(&assumption));
-        }
-        match base.disk.as_deref() {
-            Some(disk) if disk == DiskMode::Volatile.name() => {
-                _ = forbidden.remove(&ToleranceAssumption::PowerFailures)
-            }
-            // Some faults need the volatile disk, and would bring it back.
-            Some(_) => _ = forbidden.insert(ToleranceAssumption::PowerFailures),
-            None if is_narrowed && widest.nemesis.kinds.iter().any(needs_volatile_disk) => {
-                forbidden.remove(&ToleranceAssumption::PowerFailures);
-            }
-            None => {}
-        }
-        let mut kinds = tribunal_harness::config::spec::schedule::nemesis_plan(&widest).applicable();
-        kinds.retain(|kind| {
-            ToleranceAssumption::from_fault_kind(*kind).is_none_or(|needed| !forbidden.contains(&needed))
-        });
-        if forbidden.contains(&ToleranceAssumption::PowerFailures) {
-            kinds.retain(|kind| !needs_volatile_disk(kind));
-        }
-
-        // A new member needs a further node.
-        let has_node_limit = base.nodes.is_some() && !is_narrowed;
-        let changes_members = |kind: &FaultKind| kind.group() == "membership";
-        let omits_members = has_node_limit && kinds.iter().any(changes_members);
-        kinds.retain(|kind| !(omits_members && changes_members(kind)));
-
-        // These clients connect from Tribunal's own host, which no fault cuts off.
-        let has_own_sockets = usual.system.has_declared_client() || usual.system.built_in_client.is_some();
-        let omits_client_cuts = has_own_sockets && !is_narrowed && kinds.remove(&FaultKind::CutClients);
-
-        let mut table = extensions.search.clone();
+    /// Returns the choices, without any strategy yet.
+    fn new(given: &RunConfig, scope: &Scope) -> Self {
+        let Scope { base, usual, kinds, .. } = scope;
+        let system = &usual.system;
+        let mut table = usual.checks.extensions.search.clone();
         table.options = varied_options(base, &table);
-        let volatile = resolve(&|config| config.disk = Some(DiskMode::Volatile.name().to_owned()));
-        let takes_catchup_entries = resolve(&|config| config.snapshot_catchup_entries = Some(10)).is_ok();
-        let can_be_weakened = |name: &&String| {
-            let weaker = resolve(&|config| {
-                config.workload = Some((*name).clone());
-                config.consistency = Some(EVENTUAL.to_owned());
-            });
-            let is_weak = usual.system.guarantee(name) == Some(EVENTUAL);
-            base.consistency.is_none() && !is_weak && weaker.is_ok()
-        };
-        let usual_kinds = usual
-            .nemesis
-            .kinds
-            .intersection(&kinds)
-            .map(|kind| kind.name().to_owned());
-        let mut sizes = table.nodes.clone();
-        sizes.extend([1, 5].into_iter().filter(|_| usual.system.takes_etcd_flags()));
-        sizes.retain(|nodes| {
-            let resized = resolve(&|config| {
-                config.nodes = Some(*nodes);
-                config.nemesis = Some("none".to_owned());
-                config.quorum = None;
-            });
-            base.nodes.is_none() && resized.is_ok_and(|test| test.spec.cluster.nodes != usual.cluster.nodes)
-        });
-        let probed = resolve(&|config| config.probes_usual_quorum = base.nemesis.is_none());
-        let mut quorum_workloads = suitable_workloads(None);
-        quorum_workloads.retain(|_| probed.as_ref().is_ok_and(|test| test.spec.config.quorum.is_some()));
-        let has_own_times = base.time_limit.is_some() || base.nemesis_interval.is_some();
-        let is_adaptive = resolve(&|config| config.fault_timing = Some(FaultTiming::Adaptive)).is_ok();
 
-        let mut space = Self {
-            sizes,
-            quorum_workloads,
-            ingredients: Ingredients::new(),
+        let names = |kind: &FaultKind| kind.name().to_owned();
+        let usual_kinds = usual.nemesis.kinds.intersection(kinds).map(names);
+        let probes_quorum = base.quorum.is_some() || base.nemesis.is_none() && usual.usual_quorum_probes().is_some();
+        let has_own_times = base.time_limit.is_some() || base.nemesis_interval.is_some() || base.fault_timing.is_some();
+        let allows = |feature| usual.available(feature).is_ok();
+
+        Self {
             base: base.clone(),
             crash_test: RunConfig {
                 crash_test: true,
@@ -359,157 +231,197 @@ impl SearchSpace {
                 quorum: None,
                 ..given.clone()
             },
+            backend: scope.backend.clone(),
+            required: CoverageRequirements::new(given, usual, kinds),
+            table,
+            workloads: scope.workloads.clone(),
+            faults: kinds.iter().map(names).chain(scope.custom_faults()).collect(),
             usual_faults: usual_kinds.chain(usual.nemesis.custom.clone()).collect(),
+            maintenance: Vec::new(),
+            sizes: scope.other_sizes(),
+            quorum_workloads: if probes_quorum {
+                suitable_workloads(None)
+            } else {
+                Vec::new()
+            },
+            strategies: Vec::new(),
+            ingredients: Ingredients::new(),
+            left_out: Vec::new(),
+            forbidden: scope.forbidden.clone(),
+            varies_disk: base.disk.is_none() && allows(Feature::VolatileDisk),
+            takes_etcd_flags: system.takes_etcd_flags(),
+            takes_catchup_entries: system.takes_catchup_entries,
+            etcd_flags: etcd_flag_choices(base, system.takes_catchup_entries),
+            uses_etcd_api: usual.clients.factory.protocol() == Protocol::Etcd,
+            knows_leader: system.leadership != Leadership::Unknown,
             survives_restart: kinds.contains(&FaultKind::Kill)
-                && usual.may_kill_all()
-                && widest.nemesis.fixed_schedule.is_none(),
-            weakenable: workloads.iter().filter(can_be_weakened).cloned().collect(),
-            value_bytes_max: match usual.system.takes_etcd_flags() {
+                && allows(Feature::FinalRestart)
+                && scope.sequence().is_none(),
+            weakenable: scope.weakenable_workloads(),
+            value_bytes_max: match system.takes_etcd_flags() {
                 true => base.value_bytes.unwrap_or(slow_links::VALUE_BYTES),
                 false => usual.padded_value_bytes(),
             },
-            backend,
-            required: CoverageRequirements::new(given, &usual, &kinds),
-            workloads,
-            faults: kinds.iter().map(|kind| kind.name().to_owned()).collect(),
-            maintenance: Vec::new(),
-            strategies: Vec::new(),
-            left_out: Vec::new(),
-            varies_disk: base.disk.is_none() && volatile.is_ok(),
-            takes_etcd_flags: usual.system.takes_etcd_flags(),
-            takes_catchup_entries,
-            etcd_flags: etcd_flag_choices(base, takes_catchup_entries),
-            has_build: usual.system.declares(|file| file.build.is_some()),
-            uses_etcd_api: usual.clients.factory.protocol() == Protocol::Etcd,
-            knows_leader: usual.system.leadership != Leadership::Unknown,
-            adapts_timing: is_adaptive && base.fault_timing.is_none() && !has_own_times,
-            forbidden,
-            table,
-        };
-        let mut custom = widest.nemesis.custom.clone();
-        custom.retain(|name| name != walk::NAME || !widest.has_walk());
-        space.faults.extend(custom.iter().cloned());
-        if let Some(sequence) = named.filter(|_| widest.nemesis.fixed_schedule.is_some()) {
-            space.add_strategy(sequence, 1, FaultChoice::Fixed(sequence.clone()));
-            space.leave_out("tours, crash tests and heavy load", "every test follows one sequence");
-            return Ok(space);
+            adapts_timing: !has_own_times && allows(Feature::AdaptiveTiming),
+            has_build: system.declares(|file| file.build.is_some()),
         }
-        let works = |trigger: &str| resolve(&|config| config.trigger = vec![trigger.to_owned()]).is_ok();
-        let has_triggers = base.trigger.is_empty() && kinds.contains(&FaultKind::Kill) && works("crash-points");
-        space.add_strategies(&kinds, &custom, has_triggers);
+    }
 
-        // A crash test records a tour, so it needs all that a tour needs.
-        let is_cluster = usual.cluster.nodes > 1;
-        let may_isolate = !is_narrowed || !is_cluster || kinds.contains(&FaultKind::Isolate);
-        let tour_obstacle = first_unmet([
-            (space.survives_restart, "the search may not kill all nodes"),
-            (may_isolate, "the listed faults do not include `isolate`"),
+    /// Adds each strategy that the scope allows, and notes why it leaves out the others. Their order decides what a seed
+    /// draws. The weights give the tours a sixth of the time, and the crash tests and the walks about a quarter each.
+    fn add_strategies(&mut self, scope: &Scope) {
+        if let Some(sequence) = scope.sequence() {
+            self.add_strategy(sequence, 1, FaultChoice::Fixed(sequence.clone()));
+            self.leave_out("tours, crash tests and heavy load", "every test follows one sequence");
+            return;
+        }
+
+        self.add_mixed_faults(scope);
+        self.add_triggered_tests(scope);
+        self.add_aimed_faults(scope);
+        if self.strategies.is_empty() && !scope.widest.has_walk() {
+            self.add_strategy("no-faults", 1, FaultChoice::Fixed("none".to_owned()));
+        }
+        self.add_heavy_load(scope);
+        self.note_omitted_parts(scope);
+        self.add_walk(scope);
+        self.add_partial_partitions(scope);
+    }
+
+    fn add_mixed_faults(&mut self, scope: &Scope) {
+        let built_in = scope.kinds.iter().filter(|kind| kind.group() == "maintenance");
+        let custom = scope
+            .custom_faults()
+            .filter(|name| self.table.maintenance.contains(name));
+        self.maintenance = built_in.map(|kind| kind.name().to_owned()).chain(custom).collect();
+
+        if !self.faults.is_empty() {
+            self.add_strategy(MIXED, 20, FaultChoice::Mixed);
+        }
+    }
+
+    /// Adds crash points, tours and crash tests.
+    fn add_triggered_tests(&mut self, scope: &Scope) {
+        let Scope { base, usual, kinds, .. } = scope;
+        let trigger_obstacle = first_unmet([
+            (kinds.contains(&FaultKind::Kill), "the search may not kill nodes"),
             (base.trigger.is_empty(), "`--trigger` is set"),
             (
-                has_triggers,
-                "triggers do not work here; `tribunal run --trigger crash-points` says why",
+                base.fault_timing != Some(FaultTiming::Adaptive),
+                "`--fault-timing adaptive` rules out triggers",
             ),
         ]);
+        let trigger_obstacle = trigger_obstacle.or_else(|| scope.obstacle(Feature::Trigger("crash-points")));
+        if trigger_obstacle.is_none() {
+            self.add_strategy("crash-points", 11, FaultChoice::CrashPoints);
+        }
 
-        // The weights give the tours a sixth of the time, and the crash tests and the walks about a quarter each.
-        if let Some(reason) = first_unmet([(is_cluster, "the system has one node")]).or(tour_obstacle) {
-            space.leave_out("tours", reason);
+        let is_cluster = usual.cluster.nodes > 1;
+        let may_isolate = !scope.is_narrowed || !is_cluster || kinds.contains(&FaultKind::Isolate);
+        let tour_obstacle = first_unmet([
+            (self.survives_restart, "the search may not kill all nodes"),
+            (may_isolate, "the listed faults do not include `isolate`"),
+        ]);
+        let tour_obstacle = tour_obstacle.or(trigger_obstacle);
+        if let Some(reason) = first_unmet([(is_cluster, "the system has one node")]).or(tour_obstacle.clone()) {
+            self.leave_out("tours", &reason);
         } else {
-            space.add_strategy("scenarios", 12, FaultChoice::Tour { has_stalls: false });
-            if !is_narrowed && works(STALL) {
-                space.add_strategy("stalls", 10, FaultChoice::Tour { has_stalls: true });
+            self.add_strategy("scenarios", 12, FaultChoice::Tour { has_stalls: false });
+            if !scope.is_narrowed && usual.available(Feature::Trigger(STALL)).is_ok() {
+                self.add_strategy("stalls", 10, FaultChoice::Tour { has_stalls: true });
             }
         }
-        match tour_obstacle.or_else(|| space.crash_test_obstacle(is_cluster)) {
-            Some(reason) => space.leave_out("crash tests", reason),
-            None => space.add_strategy("crash-test", 30, FaultChoice::CrashTest),
+
+        // A crash test records a tour, so it needs all that a tour needs.
+        match tour_obstacle.or_else(|| self.crash_test_obstacle(is_cluster)) {
+            Some(reason) => self.leave_out("crash tests", &reason),
+            None => self.add_strategy("crash-test", 30, FaultChoice::CrashTest),
+        }
+    }
+
+    /// Adds pile-ups, slow links and sequences.
+    fn add_aimed_faults(&mut self, scope: &Scope) {
+        let Scope { base, usual, kinds, .. } = scope;
+        if scope.widest.clients.pile_ups.readers > 0 && kinds.contains(&FaultKind::Pause) {
+            self.add_strategy("pile-ups", 6, FaultChoice::PileUps);
         }
 
-        if widest.clients.pile_ups.readers > 0 && kinds.contains(&FaultKind::Pause) {
-            space.add_strategy("pile-ups", 6, FaultChoice::PileUps);
-        }
-
-        let has_slow_links = usual.system.promises_progress_on_slow_links || space.table.tolerates_slow_links;
+        let has_slow_links = usual.system.promises_progress_on_slow_links || self.table.tolerates_slow_links;
         if has_slow_links && kinds.contains(&FaultKind::LinkSlow) && base.trigger.is_empty() {
-            space.add_strategy("slow-links", 6, FaultChoice::SlowLinks);
-        }
-        if !is_narrowed {
-            let sequences = extensions.nemesis.sequences.keys().map(String::as_str);
-            for name in sequences.chain(Script::ALL.map(Script::name)) {
-                if resolve(&|config| config.nemesis = Some(name.to_owned())).is_ok() {
-                    space.add_strategy(name, 2, FaultChoice::Fixed(name.to_owned()));
-                }
-            }
-        }
-        if space.strategies.is_empty() && !widest.has_walk() {
-            space.add_strategy("no-faults", 1, FaultChoice::Fixed("none".to_owned()));
+            self.add_strategy("slow-links", 6, FaultChoice::SlowLinks);
         }
 
-        if let Some(reason) = space.heavy_load_obstacle(&usual, &kinds) {
-            space.leave_out("heavy load", reason);
-        } else {
-            let load = HeavyLoad::new(&usual);
-            space.add_strategy("heavy-load", 1, FaultChoice::HeavyLoad(load));
-            space.leave_out(
-                "faults under heavy load",
-                &format!(
-                    "to test them, pass `{}`; a slow store also needs a longer `--op-timeout` and `--liveness-bound`",
-                    load.flags()
-                ),
-            );
+        for name in scope.further_sequences() {
+            self.add_strategy(name, 2, FaultChoice::Fixed(name.to_owned()));
+        }
+    }
+
+    fn add_heavy_load(&mut self, scope: &Scope) {
+        if let Some(reason) = self.heavy_load_obstacle(&scope.usual, &scope.kinds) {
+            return self.leave_out("heavy load", &reason);
         }
 
-        if omits_client_cuts {
-            space.leave_out("isolate-clients", "it needs a client program, or etcd's API");
+        let load = HeavyLoad::new(&scope.usual);
+        self.add_strategy("heavy-load", 1, FaultChoice::HeavyLoad(load));
+        let remedy = format!(
+            "to test them, pass `{}`; a slow store also needs a longer `--op-timeout` and `--liveness-bound`",
+            load.flags()
+        );
+        self.leave_out("faults under heavy load", &remedy);
+    }
+
+    fn note_omitted_parts(&mut self, scope: &Scope) {
+        if scope.omits_client_cuts {
+            self.leave_out("isolate-clients", "it needs a client program, or etcd's API");
         }
-        if space.uses_etcd_api && base.workload.is_none() && !space.workloads.iter().any(|name| name == "register") {
+        if self.uses_etcd_api && self.base.workload.is_none() && !self.workloads.iter().any(|name| name == "register") {
             let remedy = r#"they need `functions.register = ["read", "write", "cas"]` under [client]"#;
-            space.leave_out("the walk's own clients, and probes of the quorum", remedy);
+            self.leave_out("the walk's own clients, and probes of the quorum", remedy);
         }
-        if omits_members {
-            space.leave_out(
+        if scope.omits_members {
+            self.leave_out(
                 "changes of the members",
                 "they need more nodes than `--nodes`; leave it out, or add `membership` to `--nemesis`",
             );
         }
+    }
 
-        let can_walk =
-            resolve(&|config| config.nemesis = Some(walk::NAME.to_owned())).is_ok_and(|test| test.spec.has_walk());
-        let walk_obstacle = first_unmet([
-            (!is_narrowed, "the listed faults do not include `majority-walk`"),
-            (can_walk, "they need three nodes that can be isolated or paused"),
+    fn add_walk(&mut self, scope: &Scope) {
+        let usual = &scope.usual;
+        let unsuitable = first_unmet([
             (usual.nemesis.triggers.is_empty(), "every test has triggers"),
             (
                 !usual.system.may_hold_old_data,
                 "the nodes may serve other users; add `majority-walk` to `--nemesis`",
             ),
         ]);
-        match walk_obstacle.filter(|_| !widest.has_walk()) {
-            Some(reason) => space.leave_out("walks between majorities", reason),
-            None => space.add_strategy(walk::NAME, 40, FaultChoice::Walk),
+        let obstacle = first_unmet([(!scope.is_narrowed, "the listed faults do not include `majority-walk`")])
+            .or_else(|| scope.obstacle(Feature::Walk))
+            .or(unsuitable);
+
+        match obstacle.filter(|_| !scope.widest.has_walk()) {
+            Some(reason) => self.leave_out("walks between majorities", &reason),
+            None => self.add_strategy(walk::NAME, 40, FaultChoice::Walk),
+        }
+    }
+
+    fn add_partial_partitions(&mut self, scope: &Scope) {
+        if !scope.usual.system.promises_progress_under_partial_partitions && !self.table.tolerates_partial_partitions {
+            return;
         }
 
-        if usual.system.promises_progress_under_partial_partitions || space.table.tolerates_partial_partitions {
-            let obstacle = first_unmet([
-                (!is_narrowed && base.trigger.is_empty(), "the faults are listed"),
-                (
-                    resolve(&|config| config.partial_partitions = true).is_ok(),
-                    "they do not work here; `tribunal run --partial-partitions` says why",
-                ),
-            ]);
-            match obstacle {
-                Some(reason) => space.leave_out("partial partitions", reason),
-                None => space.add_strategy("partial-partitions", 6, FaultChoice::PartialPartitions),
-            }
+        let is_open = !scope.is_narrowed && scope.base.trigger.is_empty();
+        match first_unmet([(is_open, "the faults are listed")]).or_else(|| scope.obstacle(Feature::PartialPartitions)) {
+            Some(reason) => self.leave_out("partial partitions", &reason),
+            None => self.add_strategy("partial-partitions", 6, FaultChoice::PartialPartitions),
         }
-        Ok(space)
     }
 
     fn leave_out(&mut self, tests: &str, reason: &str) {
         self.left_out.push(format!("{tests}: {reason}"));
     }
 
-    fn heavy_load_obstacle(&self, usual: &RunSpec, kinds: &BTreeSet<FaultKind>) -> Option<&'static str> {
+    fn heavy_load_obstacle(&self, usual: &RunSpec, kinds: &BTreeSet<FaultKind>) -> Option<String> {
         let base = &self.base;
         first_unmet([
             (base.concurrency.is_none(), "`--concurrency` is set"),
@@ -527,7 +439,7 @@ impl SearchSpace {
         ])
     }
 
-    fn crash_test_obstacle(&self, is_cluster: bool) -> Option<&'static str> {
+    fn crash_test_obstacle(&self, is_cluster: bool) -> Option<String> {
         // Only the system file can limit a crash test to plain kills, and only that of a cluster.
         let has_fair_crashes = !self.forbidden.contains(&ToleranceAssumption::PowerFailures)
             || self.crash_test.filesystem.is_some()
@@ -542,27 +454,8 @@ impl SearchSpace {
         ]);
         obstacle.or_else(|| {
             let test = single_run_config(&self.crash_test).test(&Registry::default());
-            test.is_err()
-                .then_some("they do not work with this system or these flags; `tribunal crash-test` says why")
+            test.err().map(|error| format!("{error:#}"))
         })
-    }
-
-    fn add_strategies(&mut self, kinds: &BTreeSet<FaultKind>, custom: &[String], has_triggers: bool) {
-        let built_in = kinds.iter().filter(|kind| kind.group() == "maintenance");
-        self.maintenance = built_in.map(|kind| kind.name().to_owned()).collect();
-        self.maintenance.extend(
-            custom
-                .iter()
-                .filter(|name| self.table.maintenance.contains(name))
-                .cloned(),
-        );
-
-        if !self.faults.is_empty() {
-            self.add_strategy(MIXED, 20, FaultChoice::Mixed);
-        }
-        if has_triggers {
-            self.add_strategy("crash-points", 11, FaultChoice::CrashPoints);
-        }
     }
 
     fn add_strategy(&mut self, name: &str, weight: u32, faults: FaultChoice) {
@@ -635,32 +528,16 @@ impl SearchSpace {
 }
 
 /// Returns the reason that belongs to the first condition that is false.
-fn first_unmet<const N: usize>(conditions: [(bool, &'static str); N]) -> Option<&'static str> {
+fn first_unmet<const N: usize>(conditions: [(bool, &str); N]) -> Option<String> {
     conditions
         .into_iter()
         .find(|(is_met, _)| !is_met)
-        .map(|(_, reason)| reason)
-}
-
-/// Returns the user's settings as those of a single run.
-fn single_run_config(base: &RunConfig) -> RunConfig {
-    let mut config = base.with_seed(1);
-    config.fail_fast = false;
-    config.is_part_of_search = true;
-    config.workload = config
-        .workload
-        .and_then(|list| list.split(',').next().map(str::to_owned));
-    config
-}
-
-/// Returns the time limit that a test needs, if it was rejected as too short for its sequence.
-fn time_needed(test: &anyhow::Result<Test>) -> Option<Duration> {
-    let error: &SequenceTooLong = test.as_ref().err()?.downcast_ref()?;
-    Some(error.needed)
+        .map(|(_, reason)| reason.to_owned())
 }
 
 #[cfg(test)]
 mod tests {
+    use itertools::Itertools as _;
     use tribunal_history::campaign::{CampaignCase, Shard};
 
     use super::*;

@@ -3,6 +3,7 @@
 //! Nothing here reads a file, the clock or the environment. The only calls that leave this module are the
 //! [probes](crate::config::capabilities::Probe) in the capabilities, which are constants that are computed on first use.
 
+mod available;
 pub mod crash_test;
 pub mod ignored;
 mod limits;
@@ -29,6 +30,7 @@ use tribunal_workload::KeyRotation;
 use tribunal_workload::definition::{Profile, Protocol, Workload};
 use tribunal_world_process::{DiskMode, Snapshots};
 
+pub use self::available::Feature;
 #[cfg(feature = "bundled")]
 pub use self::nemesis::SequenceTooLong;
 #[cfg(feature = "bundled")]
@@ -97,6 +99,7 @@ pub(crate) fn resolve(
     capabilities: Capabilities,
     registry: &Registry,
 ) -> anyhow::Result<RunSpec> {
+    let capabilities = Arc::new(capabilities);
     let kind = request.kind;
     rejected::check_flags(&request.config, kind)?;
 
@@ -184,6 +187,7 @@ pub(crate) fn resolve(
         },
         kind,
         system: capabilities.system.clone(),
+        capabilities: Arc::clone(&capabilities),
         seed: request.seed,
         time_limit,
         record: run_record(&request, &capabilities, clients.workload.name(), &profile),
@@ -204,6 +208,9 @@ pub(crate) fn resolve(
         spec.cluster.election_timeout >= spec.cluster.heartbeat * 5 || !spec.sets_timers(),
         "--election-timeout must be at least five times --heartbeat-interval"
     );
+    if requests_volatile_disk(config) {
+        spec.available(Feature::VolatileDisk)?;
+    }
     if profile.rotates_keys {
         spec.system.key_rotation = Some(KeyRotation::default());
     }
@@ -213,15 +220,17 @@ pub(crate) fn resolve(
     limits::bind_keys(&mut spec, &given_limits);
     prepare_availability_check(&mut spec)?;
     nemesis::resolve(&mut spec, &request, &capabilities)?;
-    triggers::resolve(&mut spec, &capabilities)?;
+    triggers::resolve(&mut spec)?;
     slow_links::schedule_slow_links(&mut spec);
-    walk::resolve(&mut spec, &request, &capabilities)?;
+    walk::resolve(&mut spec, &request)?;
     if kind.is_live() {
-        quorum::resolve(&mut spec, &capabilities)?;
+        quorum::resolve(&mut spec)?;
     }
-    partial_partitions::resolve(&mut spec, &capabilities)?;
+    partial_partitions::resolve(&mut spec)?;
     timing::resolve(&mut spec)?;
-    check_final_restart(&spec, &capabilities)?;
+    if spec.config.final_restart {
+        spec.available(Feature::FinalRestart)?;
+    }
     spec.clients.pile_ups = resolve_pile_up_clients(&spec);
     spec.clients.reads_followers = spec.takes_extra_clients()
         && spec.cluster.nodes > 1
@@ -238,22 +247,6 @@ pub(crate) fn resolve(
         spec.omit_ignored_flags();
     }
     Ok(spec)
-}
-
-fn check_final_restart(spec: &RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
-    if !spec.config.final_restart {
-        return Ok(());
-    }
-
-    ensure!(
-        capabilities.faults.contains(&FaultKind::Kill),
-        "--final-restart needs nodes that Tribunal can kill; leave it out"
-    );
-    ensure!(
-        spec.may_kill_all(),
-        "--final-restart kills all nodes, which an exclusion rules out; leave it out, or add --exclude none"
-    );
-    Ok(())
 }
 
 /// Returns the extra clients of a run, as far as their requests could show a violation.
@@ -341,7 +334,6 @@ fn record_resolved_defaults(spec: &mut RunSpec, defaults: &Defaults) {
 /// Rejects flags for features that the backend lacks.
 fn require_features(config: &RunConfig, capabilities: &Capabilities) -> anyhow::Result<()> {
     let features = [
-        (BackendFeature::VolatileDisk, requests_volatile_disk(config)),
         (
             BackendFeature::SnapshotSettings,
             config.snapshots() != Snapshots::default(),

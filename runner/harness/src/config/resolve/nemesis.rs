@@ -83,7 +83,7 @@ pub(super) fn resolve(spec: &mut RunSpec, request: &RunRequest<'_>, capabilities
         .iter()
         .filter(|name| *name != walk::NAME || !spec.has_walk())
     {
-        needs_disks |= check_custom_fault(name, spec, capabilities, &possible)?;
+        needs_disks |= check_custom_fault(name, spec, &possible)?;
     }
     choose_disks(spec, capabilities, needs_disks, is_all)?;
     let seed = spec.seed;
@@ -174,14 +174,9 @@ fn script_named(list: &str, possible: &BTreeSet<FaultKind>, spec: &RunSpec) -> a
 }
 
 /// Checks that the backend can do all that a custom fault does. Returns true if that needs volatile disks.
-pub(super) fn check_custom_fault(
-    name: &str,
-    spec: &RunSpec,
-    capabilities: &Capabilities,
-    possible: &BTreeSet<FaultKind>,
-) -> anyhow::Result<bool> {
+pub(super) fn check_custom_fault(name: &str, spec: &RunSpec, possible: &BTreeSet<FaultKind>) -> anyhow::Result<bool> {
     let fault = spec.nemesis.registered.get(name)?;
-    let supported = capabilities.require(BackendFeature::CustomParts);
+    let supported = spec.capabilities.require(BackendFeature::CustomParts);
     supported.map_err(|lack| anyhow!("the fault {name} {lack}"))?;
     ensure!(
         fault.during().is_none_or(|kind| untargeted_node_fault(kind).is_some()),
@@ -201,7 +196,7 @@ pub fn needs_volatile_disk(kind: &FaultKind) -> bool {
 
 /// Gives the nodes volatile disks if they are required, if a fault needs them, or if the system file prefers them. Where
 /// they are not possible, the run does without the preference, and without the disk faults of `all`.
-pub(super) fn choose_disks(
+fn choose_disks(
     spec: &mut RunSpec,
     capabilities: &Capabilities,
     is_required: bool,
@@ -218,10 +213,9 @@ pub(super) fn choose_disks(
         spec.cluster.has_volatile_disks = true;
         return Ok(());
     };
-    ensure!(
-        !is_required && (is_all || disk_faults.is_empty()),
-        "this machine does not support volatile disks or disk faults: {reason}"
-    );
+    if is_required || !is_all && !disk_faults.is_empty() {
+        return spec.require_own_file_system();
+    }
     if is_preferred {
         spec.mark_unavailable(OptionalFeature::VolatileDisk, reason);
     }

@@ -2,17 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::bail;
-use tribunal_history::FaultKind;
-
+use super::available::{Feature, PARTIAL_PARTITION_NODES_MIN};
 use crate::config::capabilities::Capabilities;
 use crate::config::spec::{RunSpec, TestKind};
 use crate::config::{RunConfig, planted};
 
 /// The name of the flag.
 pub(crate) const FLAG: &str = "partial-partitions";
-
-const NODES_MIN: u16 = 3;
 
 /// With three nodes, a leader that reaches one follower still has a quorum.
 const DEFAULT_NODES: u16 = 5;
@@ -39,14 +35,16 @@ pub(super) fn apply_implied_settings(config: &mut RunConfig, kind: TestKind, cap
         config.time_limit.get_or_insert(DEFAULT_TIME_LIMIT);
     }
     if capabilities.defaults.depend_on_seed {
-        config.nodes.get_or_insert(NODES_MIN + (seed % 3) as u16);
+        config
+            .nodes
+            .get_or_insert(PARTIAL_PARTITION_NODES_MIN + (seed % 3) as u16);
     } else if capabilities.system.takes_etcd_flags() {
         config.nodes.get_or_insert(DEFAULT_NODES);
     }
 }
 
 /// Rejects the flag where it cannot work, and adds it to the default run of a system file that makes the claim.
-pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
+pub(super) fn resolve(spec: &mut RunSpec) -> anyhow::Result<()> {
     let config = &spec.config;
     let is_default_run = spec.kind.is_live()
         && config.probes_usual_quorum
@@ -55,27 +53,14 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
         && config.quorum_experiment.is_none();
     let is_claimed = spec.checks.extensions.search.tolerates_partial_partitions;
 
-    match unmet_requirement(spec, capabilities) {
-        Some(requirement) if config.partial_partitions => bail!("--{FLAG} needs {requirement}"),
-        None if is_claimed && is_default_run => {
-            spec.config.partial_partitions = true;
-            spec.record.flags.insert(FLAG.to_owned(), true.to_string());
-        }
-        _ => {}
+    if config.partial_partitions {
+        spec.available(Feature::PartialPartitions)?;
+    }
+    if is_claimed && is_default_run && spec.available(Feature::PartialPartitions).is_ok() {
+        spec.config.partial_partitions = true;
+        spec.record.flags.insert(FLAG.to_owned(), true.to_string());
     }
     Ok(())
-}
-
-fn unmet_requirement(spec: &RunSpec, capabilities: &Capabilities) -> Option<&'static str> {
-    if spec.cluster.nodes < NODES_MIN {
-        Some("at least 3 nodes; raise --nodes")
-    } else if !capabilities.faults.contains(&FaultKind::LinkLoss) {
-        Some("control of the links between the nodes, as for the fault link-loss")
-    } else if !spec.clients.workload.profile().checks_liveness {
-        Some("a built-in workload; use --workload register")
-    } else {
-        None
-    }
 }
 
 impl RunSpec {

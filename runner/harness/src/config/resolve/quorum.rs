@@ -6,10 +6,10 @@ use crate::config::capabilities::{Capabilities, DiskModel};
 use crate::config::quorum::{QuorumExperiment, QuorumPromise, suitable_workloads};
 use crate::config::spec::RunSpec;
 
-pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
+pub(super) fn resolve(spec: &mut RunSpec) -> anyhow::Result<()> {
     if spec.config.probes_usual_quorum
         && spec.config.quorum.is_none()
-        && let Some(promise) = spec.usual_quorum_probes(capabilities)
+        && let Some(promise) = spec.usual_quorum_probes()
     {
         spec.config.quorum = Some(promise);
         spec.record.set_flag("quorum", promise.name());
@@ -33,13 +33,13 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
 
     match experiment {
         Some(QuorumExperiment::Measure { .. } | QuorumExperiment::Confirm { .. }) => {
-            spec.cluster.can_hold_syncs = missing_disks(capabilities).is_none()
+            spec.cluster.can_hold_syncs = missing_disks(&spec.capabilities).is_none()
         }
         Some(QuorumExperiment::Recall) => {
             spec.cluster.has_volatile_disks |=
-                !spec.disk_model().loses_unsynced_writes() && missing_disks(capabilities).is_none();
+                !spec.disk_model().loses_unsynced_writes() && missing_disks(&spec.capabilities).is_none();
         }
-        None if spec.config.quorum == Some(QuorumPromise::Durable) => match missing_disks(capabilities) {
+        None if spec.config.quorum == Some(QuorumPromise::Durable) => match missing_disks(&spec.capabilities) {
             Some(reason) => bail!("--quorum durable needs the volatile disk: {reason}; use --quorum replicated"),
             None => spec.cluster.can_hold_syncs = true,
         },
@@ -50,7 +50,7 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
 
 impl RunSpec {
     /// Returns as much of the system's promise as a default run or a search probes on this machine.
-    pub(super) fn usual_quorum_probes(&self, capabilities: &Capabilities) -> Option<QuorumPromise> {
+    pub fn usual_quorum_probes(&self) -> Option<QuorumPromise> {
         let is_suitable = suitable_workloads(None)
             .iter()
             .any(|name| name == self.clients.workload.name());
@@ -60,7 +60,7 @@ impl RunSpec {
         let holds_syncs = promise == QuorumPromise::Durable
             && self.system.disk != DiskModel::Volatile
             && (self.config.disk.is_none() || self.cluster.has_volatile_disks)
-            && missing_disks(capabilities).is_none();
+            && missing_disks(&self.capabilities).is_none();
         Some(if holds_syncs {
             promise
         } else {

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
-
-use super::DEFAULT_LIVENESS_BOUND;
+use super::{DEFAULT_LIVENESS_BOUND, Feature};
 use crate::config::capabilities::Leadership;
 use crate::config::settings::values::FaultTiming;
 use crate::config::spec::{RunSpec, TimingBounds};
@@ -18,14 +16,13 @@ const FLAG: &str = "fault-timing";
 /// Chooses the timing of a run whose faults and triggers are resolved, and records it.
 pub(super) fn resolve(spec: &mut RunSpec) -> anyhow::Result<()> {
     let config = &spec.config;
-    let nemesis = &spec.nemesis;
     let leadership = spec.system.leadership;
-    // A trigger must be answered at once, and a sequence has the user's times.
-    let can_adapt = !spec.kind.is_simulated() && nemesis.triggers.is_empty() && nemesis.fixed_schedule.is_none();
-    ensure!(
-        can_adapt || config.fault_timing != Some(FaultTiming::Adaptive),
-        "--fault-timing adaptive does not apply to simulations, triggers or sequences; leave it out"
-    );
+    let available = spec.available(Feature::AdaptiveTiming);
+    let can_adapt = available.is_ok();
+    if config.fault_timing == Some(FaultTiming::Adaptive) {
+        available?;
+    }
+
     // The schedule already outlasts the elections of a store whose timeout Tribunal sets.
     let needs_it = can_adapt && matches!(leadership, Leadership::Named | Leadership::Unknown);
     let has_times = config.time_limit.is_some() || config.nemesis_interval.is_some();

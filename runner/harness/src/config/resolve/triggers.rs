@@ -1,12 +1,13 @@
 //! Parses the triggers of a run, and checks that each of them can fire.
 
+use std::sync::Arc;
+
 use anyhow::{anyhow, bail, ensure};
-use itertools::Itertools as _;
 use tribunal_history::{FaultKind, NodeId, Select};
 use tribunal_nemesis::Plan;
 
-use super::nemesis::{check_custom_fault, choose_disks, needs_volatile_disk};
-use crate::config::capabilities::{BackendFeature, Capabilities, Leadership};
+use super::nemesis::{check_custom_fault, needs_volatile_disk};
+use crate::config::capabilities::{BackendFeature, Leadership};
 use crate::config::nemesis::trigger::{Event, Target, Trigger, TriggerKind};
 use crate::config::nemesis::trigger_set::TriggerSet;
 use crate::config::spec::{OptionalFeature, RunSpec};
@@ -15,16 +16,12 @@ use crate::config::spec::{OptionalFeature, RunSpec};
 const OBSERVE: &str = "observe";
 
 /// Adds the values of `--trigger`, or else the triggers of the system file, and the events of the sequence.
-pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
+pub(super) fn resolve(spec: &mut RunSpec) -> anyhow::Result<()> {
     let mut set = parse_triggers(spec)?;
     if set.is_empty() {
         return Ok(());
     }
-    capabilities.require(BackendFeature::Triggers)?;
-    for trigger in &set.triggers {
-        let checked = validate_trigger(trigger, spec, capabilities);
-        checked.map_err(|error| anyhow!("cannot use the trigger `{trigger}`: {error}"))?;
-    }
+    let has_disk_faults = check(spec, &set)?;
 
     // One node has no tour but its maintenance, so its recovery is tested at crash points.
     for trigger in &mut set.triggers {
@@ -33,28 +30,58 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
         }
     }
 
-    let waiting = set.triggers.iter().filter(|trigger| trigger.kind != TriggerKind::Tour);
-    let events = waiting.map(|trigger| &trigger.event);
-    let events = events.chain(set.steps.iter().map(|(_, event)| event)).collect_vec();
-    ensure!(
-        spec.system.leadership != Leadership::Unknown
-            || !events.iter().any(|event| matches!(event, Event::LeaderChange)),
-        "`on leader-change` needs a `leader` command in the system file"
-    );
-    // Only Tribunal's file system shows file operations. Crash points can do with log lines alone.
-    let needs_files =
-        events.iter().any(|event| matches!(event, Event::File { .. })) || !set.of_kind(TriggerKind::Stall).is_empty();
-    let has_points = set.is_observed || events.iter().any(|event| matches!(event, Event::CrashPoints));
-    let probe = capabilities.volatile_disks.as_ref();
-    if let Some(probe) = probe.filter(|_| needs_files || has_points) {
-        match probe.failure_reason() {
-            None => set.needs_disks = true,
-            Some(reason) if needs_files => bail!("a trigger on a file operation needs FUSE: {reason}"),
-            Some(reason) => spec.mark_unavailable(OptionalFeature::FileEvents, reason),
+    // Crash points can do with log lines alone.
+    let has_points = set.is_observed || awaited_events(&set).any(|event| matches!(event, Event::CrashPoints));
+    let capabilities = Arc::clone(&spec.capabilities);
+    if let Some(probe) = &capabilities.volatile_disks {
+        spec.cluster.has_volatile_disks |= has_disk_faults;
+        if has_points || needs_file_events(&set) {
+            match probe.failure_reason() {
+                None => set.needs_disks = true,
+                Some(reason) => spec.mark_unavailable(OptionalFeature::FileEvents, reason),
+            }
         }
     }
     spec.nemesis.triggers = set;
     Ok(())
+}
+
+/// Checks that each trigger can fire. Returns true if some of their faults need volatile disks.
+pub(super) fn check(spec: &RunSpec, set: &TriggerSet) -> anyhow::Result<bool> {
+    spec.capabilities.require(BackendFeature::Triggers)?;
+    let mut has_disk_faults = false;
+    for trigger in &set.triggers {
+        let checked = check_fault(trigger, spec).and_then(|needs_disks| {
+            has_disk_faults |= needs_disks;
+            check_target(trigger, spec)
+        });
+        checked.map_err(|error| anyhow!("cannot use the trigger `{trigger}`: {error}"))?;
+    }
+
+    ensure!(
+        spec.system.leadership != Leadership::Unknown
+            || !awaited_events(set).any(|event| matches!(event, Event::LeaderChange)),
+        "`on leader-change` needs a `leader` command in the system file"
+    );
+    let probe = spec.capabilities.volatile_disks.as_ref();
+    if let Some(reason) = probe
+        .filter(|_| needs_file_events(set))
+        .and_then(|probe| probe.failure_reason())
+    {
+        bail!("a trigger on a file operation needs FUSE: {reason}");
+    }
+    Ok(has_disk_faults)
+}
+
+fn awaited_events(set: &TriggerSet) -> impl Iterator<Item = &Event> {
+    let waiting = set.triggers.iter().filter(|trigger| trigger.kind != TriggerKind::Tour);
+    let events = waiting.map(|trigger| &trigger.event);
+    events.chain(set.steps.iter().map(|(_, event)| event))
+}
+
+/// Only Tribunal's file system shows file operations.
+fn needs_file_events(set: &TriggerSet) -> bool {
+    awaited_events(set).any(|event| matches!(event, Event::File { .. })) || !set.of_kind(TriggerKind::Stall).is_empty()
 }
 
 /// Returns true if the cluster has enough nodes for this kind of fault.
@@ -86,16 +113,17 @@ fn parse_triggers(spec: &RunSpec) -> anyhow::Result<TriggerSet> {
     Ok(set)
 }
 
-fn validate_trigger(trigger: &Trigger, spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
+/// Checks that the run can inject the fault of a trigger. Returns true if that needs volatile disks.
+fn check_fault(trigger: &Trigger, spec: &RunSpec) -> anyhow::Result<bool> {
+    let capabilities = &spec.capabilities;
     let kind = trigger.fault.kind();
+    let mut needs_disks = needs_volatile_disk(&kind);
     if let Some(name) = trigger.custom_fault() {
         ensure!(
             name != tribunal_nemesis::walk::NAME || spec.checks.extensions.faults.contains_key(name),
             "a walk chooses its own moments; use --nemesis {name}"
         );
-        if check_custom_fault(name, spec, capabilities, &capabilities.faults)? {
-            choose_disks(spec, capabilities, true, false)?;
-        }
+        needs_disks |= check_custom_fault(name, spec, &capabilities.faults)?;
     } else if let Some(error) = capabilities.missing_faults.get(&kind) {
         bail!("{error}");
     }
@@ -115,9 +143,13 @@ fn validate_trigger(trigger: &Trigger, spec: &mut RunSpec, capabilities: &Capabi
         kind != FaultKind::Upgrade || spec.cluster.upgrade_to.is_some(),
         "pass the other version to --upgrade-to"
     );
-    if needs_volatile_disk(&kind) {
-        choose_disks(spec, capabilities, true, false)?;
+    if needs_disks {
+        spec.require_own_file_system()?;
     }
+    Ok(needs_disks)
+}
+
+fn check_target(trigger: &Trigger, spec: &RunSpec) -> anyhow::Result<()> {
     let select = match trigger.target {
         Some(Target::Leader) => Select::Leader { otherwise: NodeId(1) },
         Some(Target::Majority) => Select::Majority { first: NodeId(1) },

@@ -1,12 +1,10 @@
 //! Checks that a run can walk between majorities, and completes a default run with a walk and a final restart.
 
-use anyhow::ensure;
 use tribunal_history::FaultKind;
 use tribunal_nemesis::Exclusion;
 use tribunal_nemesis::walk::{NAME, NODES_MIN};
 
-use super::RunRequest;
-use crate::config::capabilities::Capabilities;
+use super::{Feature, RunRequest};
 use crate::config::search_table::ToleranceAssumption;
 use crate::config::spec::walk::time_with_walk;
 use crate::config::spec::{OptionalFeature, RunSpec};
@@ -15,15 +13,15 @@ use crate::config::spec::{OptionalFeature, RunSpec};
 const SERVING_SHARE: f64 = 0.1;
 
 /// Runs after the faults and the triggers are resolved.
-pub(super) fn resolve(spec: &mut RunSpec, request: &RunRequest<'_>, capabilities: &Capabilities) -> anyhow::Result<()> {
+pub(super) fn resolve(spec: &mut RunSpec, request: &RunRequest<'_>) -> anyhow::Result<()> {
     if has_default_faults(spec, request) {
-        complete_default_run(spec, capabilities);
+        complete_default_run(spec);
     }
     if !spec.has_walk() {
         return Ok(());
     }
 
-    check_walk(spec, capabilities)?;
+    spec.available(Feature::Walk)?;
     // The walk upgrades each node itself, and goes on between them.
     spec.nemesis.kinds.remove(&FaultKind::Upgrade);
     if spec.config.min_ok.is_none() {
@@ -31,18 +29,6 @@ pub(super) fn resolve(spec: &mut RunSpec, request: &RunRequest<'_>, capabilities
         let share = before + (1.0 - before) * SERVING_SHARE;
         spec.checks.ok_min = ((spec.checks.ok_min as f64 * share) as u64).max(1);
     }
-    Ok(())
-}
-
-fn check_walk(spec: &RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
-    ensure!(
-        spec.cluster.nodes >= NODES_MIN,
-        "{NAME} needs at least {NODES_MIN} nodes; raise --nodes"
-    );
-    ensure!(
-        capabilities.faults.contains(&FaultKind::Isolate) || capabilities.faults.contains(&FaultKind::Pause),
-        "{NAME} needs the fault isolate or pause, and this system supports neither"
-    );
     Ok(())
 }
 
@@ -55,7 +41,7 @@ fn has_default_faults(spec: &RunSpec, request: &RunRequest<'_>) -> bool {
     spec.kind.is_live() && !has_own_faults && !spec.nemesis.kinds.is_empty() && !config.is_part_of_search
 }
 
-fn complete_default_run(spec: &mut RunSpec, capabilities: &Capabilities) {
+fn complete_default_run(spec: &mut RunSpec) {
     if spec.config.is_short_of_time {
         let reason = "the budget leaves out the majority walk, the quorum probes and the final restart; raise it";
         spec.mark_unavailable(OptionalFeature::BeyondLimit, reason);
@@ -89,13 +75,12 @@ fn complete_default_run(spec: &mut RunSpec, capabilities: &Capabilities) {
         additions.push(("final-restart", true.to_string()));
     }
     if spec.config.quorum.is_none() {
-        spec.config.quorum = spec.usual_quorum_probes(capabilities);
+        spec.config.quorum = spec.usual_quorum_probes();
         additions.extend(spec.config.quorum.map(|promise| ("quorum", promise.name().to_owned())));
     }
 
     let spares_leader = |exclusion: &Exclusion| exclusion.is_leader() && exclusion.fault().is_none();
-    let is_name_taken = spec.checks.extensions.faults.contains_key(NAME);
-    if check_walk(spec, capabilities).is_ok() && !spec.nemesis.exclusions.iter().any(spares_leader) && !is_name_taken {
+    if spec.available(Feature::Walk).is_ok() && !spec.nemesis.exclusions.iter().any(spares_leader) {
         let longer = time_with_walk(spec.time_limit);
         if spec.config.min_ok.is_none() {
             spec.checks.ok_min = spec.checks.ok_min * longer.as_secs() / spec.time_limit.as_secs();

@@ -19,7 +19,7 @@ use tribunal_workload::{ClientIndex, FunctionRoles, Generator, Mix, RegisterSett
 use tribunal_world_process::{NetworkMode, System};
 
 pub use self::kind::{SeededChoices, TestKind};
-use crate::config::capabilities::{DiskModel, SystemTraits};
+use crate::config::capabilities::{Capabilities, DiskModel, SystemTraits};
 use crate::config::client::ClientChoice;
 use crate::config::extensions::Extensions;
 use crate::config::nemesis::trigger_set::{KILL, TriggerSet};
@@ -33,6 +33,8 @@ pub struct RunSpec {
     pub config: RunConfig,
     pub kind: TestKind,
     pub system: SystemTraits,
+    /// What the backend can do on this machine. Ask [`RunSpec::available`].
+    pub(in crate::config) capabilities: Arc<Capabilities>,
     pub seed: u64,
     /// Length of the phase under faults.
     pub time_limit: Duration,
