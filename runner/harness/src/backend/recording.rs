@@ -130,7 +130,7 @@ mod tests {
     use crate::checks::load::MachineLoad;
     use crate::checks::observations::Observations;
     use crate::checks::run::FinishedRun;
-    use crate::fixtures::{resolved, system_file};
+    use crate::fixtures::{describe, resolved};
     use crate::output::{Sources, report::evaluate_run};
     use crate::verdict::outcome::ExitPolicy;
 
@@ -153,7 +153,7 @@ mod tests {
         let path = file.path().to_owned();
 
         let spec = resolved(&["--min-ok=1", "--no-sensitivity"], |machine| {
-            machine.system.file = Some(system_file("client.api = 'resp'"));
+            describe(machine, "client.api = 'resp'");
         });
         let spec = &spec.expect("valid flags");
         let finished = FinishedRun {

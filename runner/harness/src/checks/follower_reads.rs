@@ -57,7 +57,7 @@ impl FollowerReads {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{resolved, system_file};
+    use crate::fixtures::{describe, resolved};
 
     fn property(flags: &[&str], is_routed: bool, is_stale: bool, sent: u64) -> Option<Assessed> {
         let route = if is_routed { "leader" } else { "node" };
@@ -65,7 +65,7 @@ mod tests {
             format!("leader = 'leader'\n[client]\ncommand = 'client'\nroute = '{route}'\nstale_followers = {is_stale}");
         let spec = resolved(flags, |machine| {
             machine.system.takes_extra_clients = true;
-            machine.system.file = Some(system_file(&keys));
+            describe(machine, &keys);
         });
         let spec = spec.expect("valid flags");
         let sent = if spec.clients.reads_followers { sent } else { 0 };

@@ -72,7 +72,7 @@ mod tests {
 
     use super::*;
     use crate::config::extensions::Extensions;
-    use crate::fixtures::{resolved_with, system_file};
+    use crate::fixtures::{describe, resolved_with};
     use crate::verdict::untested::describe_untested;
 
     #[test]
@@ -84,7 +84,7 @@ mod tests {
                 ""
             };
             let spec = resolved_with(Extensions::default(), &[], |machine| {
-                machine.system.file = Some(system_file(table));
+                describe(machine, table);
             });
             spec.expect("valid flags")
         };

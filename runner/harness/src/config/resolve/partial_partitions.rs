@@ -86,22 +86,20 @@ impl RunSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{resolved, system_file};
+    use crate::fixtures::{describe, resolved};
 
     #[test]
     fn only_system_with_unknown_timeouts_gets_a_long_hold() {
         let flags = ["--partial-partitions", "--liveness-bound=40s"];
-        let long_hold = |file| {
-            let spec = resolved(&flags, |machine| machine.system.file = file);
+        let long_hold = |change: fn(&mut Capabilities)| {
+            let spec = resolved(&flags, change);
             spec.expect("valid flags").partial_partition_long_hold()
         };
         assert_eq!(
-            long_hold(Some(system_file(
-                "client.api = 'etcd'\nclient.functions.register = ['read', 'write']"
-            ))),
+            long_hold(|machine| describe(machine, "")),
             Some(Duration::from_secs(40))
         );
-        assert_eq!(long_hold(None), None);
+        assert_eq!(long_hold(|_| {}), None);
 
         #[cfg(feature = "bundled")]
         {
