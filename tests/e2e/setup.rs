@@ -152,11 +152,12 @@ fn each_command_opens_the_system_file_once() {
     let varied =
         "options.size = { default = '1', values = ['1', '2'] }\nsearch.vary = ['size']\nname = 'toy-{option.size}'\n";
     let run = format!("{RUN} --concurrency 1 --time-limit 1s --repeat 2");
-    for command in [
-        &run,
-        "search --system store.toml --list",
-        "campaign campaign.toml",
-        "doctor store.toml",
+    for (command, code) in [
+        (run.as_str(), 0),
+        ("search --system store.toml --list", 0),
+        ("campaign campaign.toml", 0),
+        // Its last step finds that this store keeps its data only in memory.
+        ("doctor store.toml", 1),
     ] {
         let Some(dir) = store(&[("", varied)]) else { return };
         let campaign =
@@ -168,7 +169,7 @@ fn each_command_opens_the_system_file_once() {
         let accesses = WatchMask::OPEN | WatchMask::CLOSE_NOWRITE;
         let watched = watcher.watches().add(dir.path().join("store.toml"), accesses);
         watched.expect("the file exists");
-        tribunal(dir.path(), 0, command);
+        tribunal(dir.path(), code, command);
 
         let mut buffer = [0; 4096];
         let events = watcher.read_events(&mut buffer).expect("some events");
