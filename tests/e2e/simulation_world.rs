@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use tribunal_history::{Manifest, Record as _, SimulatedPlan, SweepSummary};
+use tribunal_history::{CampaignSummary, Manifest, Record as _, SimulatedPlan, SweepSummary};
 
 fn tribunal(words: &[&str]) -> Output {
     Command::new(crate::support::program())
@@ -267,4 +267,25 @@ fn run_conforms_to_model_unless_bug_is_planted() {
     let output = tribunal(&["explore", "validate", &runs.path().display().to_string(), &path]);
     assert_eq!(output.status.code(), Some(2), "{}", text(&output));
     assert!(text(&output).contains("there is no evidence"), "{}", text(&output));
+}
+
+#[test]
+fn sweep_and_repeat_list_a_failure_under_one_id() {
+    let runs = tempfile::tempdir().expect("a folder");
+    let runs_dir = format!("--runs-dir={}", runs.path().display());
+    let line = "failure: acknowledged-on-quorum/broken-promise/none in 2 runs";
+    for command in ["simulate --seeds=1..2", "run --world=simulation --seed=1 --repeat=2"] {
+        let words = format!("{command} --defect=ack-before-quorum --nemesis=none --nodes=3 --time-limit=2s");
+        let output = tribunal(&Vec::from_iter(words.split(' ').chain([runs_dir.as_str()])));
+        assert_eq!(output.status.code(), Some(1), "{}", text(&output));
+        assert!(text(&output).contains(line), "{}", text(&output));
+    }
+
+    let sweep = run_dir(runs.path(), "sweep");
+    let summary = CampaignSummary::load(&sweep.join("summary.json")).expect("a summary");
+    assert!(summary.counters["elections"] > 0);
+    for example in &summary.failures[0].examples {
+        let dir = example.dir.as_ref().expect("a run directory");
+        assert!(sweep.join(dir).join("report.html").exists(), "{dir}");
+    }
 }
