@@ -452,7 +452,7 @@ fn only_backend_code_branches_on_backend() {
 struct Layers {
     /// The directory of its sources.
     source: &'static str,
-    /// The directories in it, from the bottom up. Each may use only those before it.
+    /// The modules in it, from the bottom up. Each may use only those before it.
     order: &'static [&'static str],
     /// The files and directories of the public API, which may use every layer.
     api: &'static [&'static str],
@@ -488,34 +488,66 @@ const PROCESS_LAYERS: Layers = Layers {
     api: &["lib.rs"],
 };
 
+const CRASH_LAYERS: Layers = Layers {
+    source: "crash/src/",
+    order: &[
+        "plan",
+        "symptom",
+        "history",
+        "nodes",
+        "execution_record",
+        "recording",
+        "failed_state",
+        "series",
+        "explain",
+        "picture",
+        "saved",
+        "finding",
+        "results",
+        "properties",
+        "shared",
+        "queue",
+        "execute",
+        "evaluate",
+        "client",
+        "recover",
+        "tour",
+        "workload",
+        "search",
+        "restart_saved",
+        "report",
+    ],
+    api: &["lib.rs"],
+};
+
 impl Layers {
     /// Returns true if a line uses a higher layer, or could hide that it does. `path` is relative to the sources.
     fn are_broken_by(&self, path: &str, line: &str) -> bool {
-        let is_its_layer = |layer: &&str| path.starts_with(&format!("{layer}/"));
+        let is_its_layer = |layer: &&str| path.starts_with(&format!("{layer}/")) || path == format!("{layer}.rs");
         let Some(layer) = self.order.iter().position(is_its_layer) else {
             return false;
         };
 
-        // The root of the crate re-exports items of every layer.
+        // The root of the crate re-exports items of every layer, so a path through it has to name one.
         let depth = path.split('/').count() - usize::from(path.ends_with("/mod.rs"));
-        let reaches_the_root = line.contains(&"super::".repeat(depth));
+        let line = line.replace(&"super::".repeat(depth), "crate::");
 
         let is_allowed = |rest: &str| {
             let first = rest.split(|c: char| !c.is_alphanumeric() && c != '_').next();
             first.is_some_and(|first| self.order[..=layer].contains(&first))
         };
-        reaches_the_root || !line.split("crate::").skip(1).all(is_allowed)
+        !line.split("crate::").skip(1).all(is_allowed)
     }
 }
 
 #[test]
 fn layers_use_only_lower_ones() {
-    for layers in [HARNESS_LAYERS, PROCESS_LAYERS] {
+    for layers in [HARNESS_LAYERS, PROCESS_LAYERS, CRASH_LAYERS] {
         for (path, lines) in product_code(&[layers.source]) {
             let inside = path.strip_prefix(layers.source).expect("a file of the crate");
             let top = inside.split('/').next().expect("a name");
             assert!(
-                layers.api.contains(&top) || layers.order.contains(&top),
+                layers.api.contains(&top) || layers.order.contains(&top.trim_end_matches(".rs")),
                 "{path} is in no layer"
             );
 
@@ -531,6 +563,10 @@ fn layers_use_only_lower_ones() {
     let breaks = |line| PROCESS_LAYERS.are_broken_by("hosts/mod.rs", line);
     assert!(breaks("use crate::cluster::Cluster;") && breaks("use super::Cluster;"));
     assert!(!breaks("use crate::system::System;"));
+
+    let breaks = |line| CRASH_LAYERS.are_broken_by("finding.rs", line);
+    assert!(breaks("use super::execute::ClusterExecutor;") && breaks("use super::{explain, search};"));
+    assert!(!breaks("use super::symptom::Symptom;"));
 }
 
 /// The modules of the harness's `config/`, from the bottom up. Each is followed by the items that `config` re-exports from it.

@@ -14,7 +14,8 @@ use tribunal_workload::{
 use tribunal_world_process::ToolEnv;
 use tribunal_world_process::disk::monotonic_ns;
 
-use super::execute::{ClusterSession, DEPTH_MAX};
+use super::execute::ClusterSession;
+use super::execution_record::DEPTH_MAX;
 use super::history::ClientOperation;
 use super::symptom::Symptom;
 use super::symptom::SymptomKind;

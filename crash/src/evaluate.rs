@@ -3,8 +3,9 @@
 use anyhow::bail;
 use tribunal_history::{Event, Outcome, Phase, PropertyClass};
 
-use super::execute::{ClusterExecutor, ExecutionRecord};
-use super::report::UNDECIDED_FILE;
+use super::execute::ClusterExecutor;
+use super::execution_record::ExecutionRecord;
+use super::results::UNDECIDED_FILE;
 use super::symptom::{CHECK_FAILS, REPORTS_PROBLEM, STOPS_SERVING};
 use super::symptom::{EXITS, Symptom};
 use tribunal_harness::checks::activity::ClientActivity;

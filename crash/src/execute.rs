@@ -1,7 +1,7 @@
 //! Runs the nodes once: with a workload, or to recover from a crash state.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -11,62 +11,27 @@ use tokio::time::sleep;
 use tribunal_clients::BuiltInClient;
 use tribunal_history::NodeId;
 use tribunal_nemesis::{Nemesis, Target as _};
-use tribunal_workload::NodeProgress;
 use tribunal_world_process::cluster::RecordedCluster;
 use tribunal_world_process::disk::{RecordingSettings, monotonic_ns};
 use tribunal_world_process::{ClusterTarget, ProcessWorld, ToolEnv, log_tail};
 
-use super::SharedSearchState;
+use super::execution_record::ExecutionRecord;
 use super::history::ClientOperation;
-use super::nodes::{ClusterFiles, DiskActivity, Nodes};
+use super::nodes::{ClusterFiles, Nodes};
 use super::plan::NodeRoles;
+use super::saved::ClusterSetup;
+use super::shared::SharedSearchState;
 use super::symptom::Symptom;
-use super::tour::TourLog;
-use tribunal_harness::checks::load::{MachineLoad, SAMPLE_INTERVAL};
+use tribunal_harness::checks::load::SAMPLE_INTERVAL;
 use tribunal_harness::config::nemesis::trigger_set::KILL;
 use tribunal_harness::config::spec::RunSpec;
 use tribunal_harness::config::variation::SettingsVariation;
 use tribunal_harness::config::{BoxClient, ClientContext, Node};
-use tribunal_harness::execution::first_requests::SetupError;
 use tribunal_harness::support::nanos;
 use tribunal_harness::support::threads::lock;
 
 /// Interval between checks of the running nodes.
 pub(super) const WATCH_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Number of runs that a history may span: the workload, and the recoveries after it.
-pub(super) const DEPTH_MAX: u32 = 3;
-
-/// What one run of the nodes did.
-#[derive(Default)]
-pub(super) struct ExecutionRecord {
-    pub steps: Vec<ClientOperation>,
-    pub disks: DiskActivity,
-    pub tour: TourLog,
-    pub keys: BTreeSet<String>,
-    /// The end of the workload's setup operations or of a member change, before which nothing is promised.
-    pub setup_end_ns: u64,
-    /// The reason why a member change is not complete. The members are then unknown, so the nodes cannot run again.
-    pub open_change: Option<String>,
-    pub end_ns: u64,
-    /// True for a workload whose nodes have started.
-    pub was_ready: bool,
-    pub setup_error: Option<SetupError>,
-    /// The time from the start of the nodes to the first operation that succeeded.
-    pub first_success_after: Option<Duration>,
-    /// For a recovery that began with a bare quorum: whether that has served.
-    pub quorum_served: Option<bool>,
-    /// True for a recovery whose checks could have found a lost write.
-    pub is_witness: bool,
-    /// The evidence that the nodes keep their state outside their data directories.
-    pub outside_state: Option<String>,
-    /// The start of the liveness check that ends a workload, and its result for each node.
-    pub liveness_ns: Option<u64>,
-    pub progress: Option<Vec<NodeProgress>>,
-    /// The load of the machine, since the start of the liveness check if there was one.
-    pub load: MachineLoad,
-    pub symptom: Option<Symptom>,
-}
 
 /// The reason why a run ends early.
 pub(super) enum AbortReason {
@@ -140,6 +105,14 @@ impl<'a> ClusterExecutor<'a> {
             dir,
             kept_client: RefCell::default(),
         })
+    }
+
+    pub(crate) fn setup(&self) -> ClusterSetup<'_> {
+        ClusterSetup {
+            spec: &self.spec,
+            variation: &self.variation,
+            cluster: &self.cluster,
+        }
     }
 
     pub(crate) fn roles(&self) -> NodeRoles {

@@ -3,9 +3,9 @@
 use itertools::Itertools as _;
 use tribunal_world_process::disk::FileOperation;
 
-use super::finding::{FailedState, FailureCondition};
+use super::execution_record::TourLog;
+use super::failed_state::{FailedState, FailureCondition};
 use super::recording::{CrashKind, CrashState};
-use super::tour::TourLog;
 
 /// The unit in which the kernel splits a write.
 const PAGE_BYTES: u64 = 4096;

@@ -6,69 +6,20 @@ use regex_lite::Regex;
 use tribunal_history::report::FaultSummary;
 use tribunal_history::{AnomalyClass, Event, Finding, NodeId};
 use tribunal_reports::FileOperationRow;
+use tribunal_world_process::disk::model::Level;
 
-use super::execute::{ClusterExecutor, ExecutionRecord};
-use super::recording::CrashState;
-use super::recover::RestartOrder;
-use super::saved::SavedState;
-use super::series::{FindingKind, FindingSummary};
+use super::execution_record::ExecutionRecord;
+use super::explain;
+use super::failed_state::{FailedState, FailureCondition};
+use super::picture;
+use super::saved::{ClusterSetup, SavedState};
+use super::series::FindingSummary;
+use super::symptom::FindingKind;
 use super::symptom::Symptom;
-use super::{explain, picture};
+use tribunal_harness::config::variation::SettingsVariation;
 use tribunal_harness::verdict::{BuiltInProperty, FailureId};
 
 const AFTER_A_CRASH: &str = "after a crash";
-
-/// A crash state from which the nodes did not recover.
-pub(super) struct FailedState {
-    pub state: CrashState,
-    pub symptom: Symptom,
-    pub history: Vec<Event>,
-    /// The end of each node's output during the recovery.
-    pub logs: BTreeMap<NodeId, String>,
-    pub conditions: BTreeSet<FailureCondition>,
-    /// Another order of the restarts, in which the same files recover.
-    pub harmless_order: Option<RestartOrder>,
-}
-
-/// Something that a failure may depend on. A finding with fewer conditions is simpler or more serious.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum FailureCondition {
-    /// This kind of change is lost.
-    Loses(String),
-    /// The crash comes in this step of the tour.
-    Step(String),
-    /// Level `ext4` does not allow the state.
-    Posix,
-    SecondCrash,
-    /// No operation has been acknowledged.
-    NoResponse,
-    /// No acknowledged write is lost, only data that a read returned after a plain kill.
-    ReadAfterKill,
-    /// The tour or the workload itself has failed, before any crash of all nodes.
-    DuringTour,
-}
-
-impl FailedState {
-    /// Returns true if it fails in the same way as `other`.
-    pub(crate) fn is_same_failure(&self, other: &Self) -> bool {
-        let needs_reads = |failed: &Self| failed.conditions.contains(&FailureCondition::ReadAfterKill);
-        self.symptom.is_same_symptom(&other.symptom) && needs_reads(self) == needs_reads(other)
-    }
-
-    pub(crate) fn is_possible_on_ext4(&self) -> bool {
-        !self.conditions.contains(&FailureCondition::Posix)
-    }
-
-    /// Returns the conditions that identify its cause. The step of the tour counts only if neither a message nor a lost change
-    /// does, since most bugs show in several steps.
-    pub(crate) fn causal_conditions(&self) -> BTreeSet<FailureCondition> {
-        let mut conditions = self.conditions.clone();
-        if self.symptom.cause.is_some() || conditions.iter().any(|one| matches!(one, FailureCondition::Loses(_))) {
-            conditions.retain(|condition| !matches!(condition, FailureCondition::Step(_)));
-        }
-        conditions
-    }
-}
 
 /// The failing states that share a cause, with the smallest of them.
 pub(super) struct CrashFinding {
@@ -124,14 +75,14 @@ impl CrashFinding {
         }
     }
 
-    pub(crate) fn from_failed_state(failed: FailedState, executor: &ClusterExecutor<'_>) -> Self {
+    pub(crate) fn from_failed_state(failed: FailedState, setup: ClusterSetup<'_>, level: Level) -> Self {
         let cause = explain::describe_cause(&failed.state);
-        let explanation = explain::explain_failure(&failed) + &executor.variation.describe();
+        let explanation = explain::explain_failure(&failed) + &setup.variation.describe();
         Self {
             conditions: failed.causal_conditions(),
             saved: Some(SavedState::new(
-                failed.state.to_recovery_input(executor.shared.plan.level),
-                executor,
+                failed.state.to_recovery_input(level),
+                setup,
                 &cause,
                 &explanation,
             )),
@@ -169,7 +120,8 @@ impl CrashFinding {
         symptom: Symptom,
         execution: &ExecutionRecord,
         history: Vec<Event>,
-        executor: &ClusterExecutor<'_>,
+        variation: &SettingsVariation,
+        logs: BTreeMap<NodeId, String>,
     ) -> Self {
         // The times of a history begin with its first operation.
         let first_ns = execution.steps.first().map_or(0, |step| step.invoked_ns);
@@ -190,14 +142,8 @@ impl CrashFinding {
         Self {
             conditions: [FailureCondition::DuringTour].into(),
             states: 0,
-            logs: executor.log_tails(),
-            ..Self::new(
-                symptom,
-                when,
-                &cause,
-                &(explanation + &executor.variation.describe()),
-                history,
-            )
+            logs,
+            ..Self::new(symptom, when, &cause, &(explanation + &variation.describe()), history)
         }
     }
 

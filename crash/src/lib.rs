@@ -4,17 +4,21 @@
 //! each. It tries only its own recordings, because programs store their paths and addresses in their files. The workers
 //! share what they have seen, so that they try different things. A single node is a cluster whose only quorum is itself.
 //!
+//! Each module uses only those before it:
+//!
 //! | Modules | Job |
 //! |---|---|
 //! | `plan` | what the system's settings and promises allow |
-//! | `execute`, `nodes`, `client` | one run of the nodes, on recording disks |
-//! | `workload`, `tour`, `recover` | what happens in such a run |
-//! | `evaluate` | passes what it has shown to the evaluator |
-//! | `recording`, `history` | turn a run into crash states and their histories |
-//! | `queue`, `series` | decide which state comes next, within a test and across tests |
-//! | `search` | the loop of a worker, which also reduces the states that fail |
-//! | `symptom`, `finding`, `explain`, `picture`, `saved` | a failure, its description and its files |
-//! | `results`, `properties`, `report` | the coverage and the verdict |
+//! | `symptom`, `history`, `nodes`, `execution_record` | the parts of one run of the nodes, on recording disks |
+//! | `recording`, `failed_state` | the crash states of such a run |
+//! | `series` | what the tests of a search pass on to each other |
+//! | `explain`, `picture`, `saved`, `finding` | the description and the files of a failure |
+//! | `results`, `properties`, `shared` | what the workers have found and covered |
+//! | `queue` | decides which state comes next |
+//! | `execute`, `evaluate`, `client` | run the nodes once, and pass what that has shown to the evaluator |
+//! | `recover`, `tour`, `workload` | what happens in such a run |
+//! | `search`, `restart_saved` | the work of a worker, which also reduces the states that fail |
+//! | `report` | the verdict |
 //!
 //! The evaluator gets each recording and each recovery, and at the end the sums of their responses and logs. An exit, a
 //! timeout or diverging replicas end an execution at once, and are its symptom unless the evaluator finds a worse one.
@@ -25,7 +29,9 @@
 mod client;
 mod evaluate;
 mod execute;
+mod execution_record;
 mod explain;
+mod failed_state;
 mod finding;
 mod history;
 mod nodes;
@@ -36,10 +42,12 @@ mod queue;
 mod recording;
 mod recover;
 mod report;
+mod restart_saved;
 mod results;
 mod saved;
 mod search;
 mod series;
+mod shared;
 mod symptom;
 #[cfg(test)]
 mod tests;
@@ -60,18 +68,13 @@ use self::finding::CrashFinding;
 use self::plan::CrashPlan;
 use self::results::SearchResults;
 pub use self::series::{CrashSeries, FindingSummary};
+use self::shared::{SharedSearchState, WORKERS_DIR};
 use tribunal_harness::backend::{Test, files};
 use tribunal_harness::execution::{Progress, Stage};
 use tribunal_harness::output::RunError;
 use tribunal_harness::support::job_limit::JobLimit;
 use tribunal_harness::support::threads::{block_on, cores, lock, on_threads, run_blocking, run_on_new_thread};
 use tribunal_harness::verdict::outcome::ExitPolicy;
-
-/// The directory in a run directory with the nodes of the workers.
-const WORKERS_DIR: &str = "workers";
-
-/// Longest time by which a test extends its default time limit to reach the coverage that a pass needs.
-const OVERTIME_MAX: Duration = Duration::from_secs(150);
 
 const CLUSTERS_PER_CORE_MAX: usize = 4;
 
@@ -81,62 +84,11 @@ const ADMISSION_TIME_MIN: Duration = Duration::from_secs(45);
 /// Interval at which the display is refreshed.
 const TICK: Duration = Duration::from_millis(100);
 
-/// What the workers of a crash test share.
-struct SharedSearchState {
-    test: Test,
-    plan: CrashPlan,
-    dir: PathBuf,
-    began: Instant,
-    /// The end of the search. It is set once the system is built.
-    deadline: OnceLock<Instant>,
-    /// Ends all work at once when set.
-    stop: Arc<AtomicBool>,
-    /// True once the first requests of a recording have succeeded.
-    has_client_worked: AtomicBool,
-    /// The reason why they take long.
-    start_notice: OnceLock<String>,
-    /// Takes the errors of the workers.
-    harness: Harness,
-    /// The number of workers that may run, and of those that are trying crash states.
-    admitted_workers: AtomicUsize,
-    recovering_workers: AtomicUsize,
-    series: Arc<CrashSeries>,
-    workers_max: usize,
-    results: Mutex<SearchResults>,
-}
-
 impl SharedSearchState {
-    fn is_stopped(&self) -> bool {
-        self.stop.load(Ordering::SeqCst) || self.harness.has_failed()
-    }
-
-    fn is_over(&self) -> bool {
-        let overtime = self
-            .deadline
-            .get()
-            .and_then(|end| Instant::now().checked_duration_since(*end));
-        let Some(overtime) = overtime.filter(|_| !self.is_stopped()) else {
-            return self.is_stopped();
-        };
-        if self.test.spec.config.time_limit.is_some() {
-            return true;
-        }
-
-        // The default time limit is too short for a node that starts slowly.
-        let mut results = lock(&self.results);
-        results.overtime = overtime;
-        let needs_more = results.findings.is_empty() && properties::coverage_shortfall(&results, &self.plan).is_some();
-        !needs_more || overtime >= OVERTIME_MAX
-    }
-
-    fn time_left(&self) -> Option<Duration> {
-        Some(self.deadline.get()?.saturating_duration_since(Instant::now()))
-    }
-
     /// Runs the workers, and returns when all have ended.
     fn run_workers(&self) {
         if let Some(directory) = &self.test.spec.config.crash_state {
-            return self.run_worker(saved::recover_saved_state(self, directory));
+            return self.run_worker(restart_saved::recover_saved_state(self, directory));
         }
 
         let count = match self.plan.is_cluster {

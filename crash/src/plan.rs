@@ -1,10 +1,11 @@
 //! What a crash test may do to a system, according to its settings and its promises.
 
 use itertools::Itertools as _;
+use serde::{Deserialize, Serialize};
 use tribunal_history::NodeId;
+use tribunal_history::text::listed;
 use tribunal_world_process::disk::model::Level;
 
-use super::recover::RestartOrder;
 use tribunal_harness::config::capabilities::Leadership;
 use tribunal_harness::config::nemesis::trigger_set::KILL;
 use tribunal_harness::config::search_table::ToleranceAssumption;
@@ -103,6 +104,35 @@ impl NodeRoles {
             first: [&quorum[..], &self.supporting].concat(),
         });
         orders.collect()
+    }
+}
+
+/// The order in which the nodes start after a crash.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(super) struct RestartOrder {
+    /// A bare quorum with the nodes that only support it, or all nodes. The client reads through the first.
+    pub first: Vec<NodeId>,
+    pub rest: Vec<NodeId>,
+}
+
+impl RestartOrder {
+    pub(crate) fn all_at_once(&self) -> Self {
+        Self {
+            first: [&self.first[..], &self.rest].concat(),
+            rest: Vec::new(),
+        }
+    }
+
+    /// Returns a clause such as `n2 and n3 restarted first, and then n1`.
+    pub(crate) fn describe(&self) -> String {
+        match self.rest.is_empty() {
+            true => "all nodes restarted together".to_owned(),
+            false => format!(
+                "{} restarted first, and then {}",
+                listed(&self.first),
+                listed(&self.rest)
+            ),
+        }
     }
 }
 

@@ -355,8 +355,8 @@ fn format_possible_states(kind: &FileOperationCoverage) -> String {
 pub(super) mod tests {
     use super::*;
     use crate::finding::CrashFinding;
+    use crate::results::StepCoverage;
     use crate::symptom::Symptom;
-    use crate::tour::StepCoverage;
     use tribunal_harness::fixtures::resolved;
     use tribunal_harness::verdict::outcome::{decide, exit_code};
 

@@ -15,8 +15,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use itertools::Itertools as _;
 use rand::RngExt as _;
@@ -25,12 +24,11 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_history::NodeId;
 use tribunal_world_process::disk::model::{DiskModel, Fate, LossPattern};
 
-use super::SharedSearchState;
 use super::history::effective_removals;
-use super::plan::{CrashPlan, NodeRoles};
-use super::recording::{CrashKind, Recording};
-use super::recover::RestartOrder;
-use tribunal_harness::support::threads::lock;
+use super::plan::{CrashPlan, NodeRoles, RestartOrder};
+use super::recording::{CrashKind, Recording, valid_crash_positions};
+use super::series::TryCounter;
+use super::shared::SharedSearchState;
 
 /// Number of states of a class that wait in a queue. If there are more, they are sampled.
 const CLASS_SIZE_MAX: usize = 200;
@@ -44,52 +42,6 @@ const NEIGHBORS: usize = 4;
 
 /// The factor by which a crash aimed at another node than that of the step is less urgent.
 const BYSTANDER_COST: u64 = 16;
-
-/// Number of counters from which on those that no queue uses are forgotten.
-const COUNTERS_MAX: usize = 200_000;
-
-/// The number of tries of each class, by all workers.
-#[derive(Default)]
-pub(super) struct TryCounts(Mutex<BTreeMap<String, Arc<AtomicU64>>>);
-
-impl TryCounts {
-    fn counter(&self, name: String) -> TryCounter {
-        TryCounter(Arc::clone(lock(&self.0).entry(name).or_default()))
-    }
-
-    pub(crate) fn nonzero_counts(&self) -> BTreeMap<String, u64> {
-        let counters = lock(&self.0);
-        let counts = counters
-            .iter()
-            .map(|(name, tries)| (name.clone(), tries.load(Ordering::Relaxed)));
-        counts.filter(|(_, count)| *count > 0).collect()
-    }
-
-    pub(crate) fn raise_to_at_least(&self, name: &str, count: u64) {
-        // The count comes from a file, and must not overflow the cost of a class.
-        const INHERITED_MAX: u64 = 1_000;
-        self.counter(name.to_owned())
-            .0
-            .fetch_max(count.min(INHERITED_MAX), Ordering::Relaxed);
-    }
-
-    /// Forgets the classes that have neither a try nor a waiting state.
-    pub(crate) fn remove_unused_counters(&self) {
-        let mut counters = lock(&self.0);
-        counters.retain(|_, tries| Arc::strong_count(tries) > 1 || tries.load(Ordering::Relaxed) > 0);
-        if counters.len() > COUNTERS_MAX {
-            counters.retain(|_, tries| Arc::strong_count(tries) > 1);
-        }
-    }
-}
-
-struct TryCounter(Arc<AtomicU64>);
-
-impl TryCounter {
-    fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
 
 /// A crash state that has not been built yet.
 pub(super) struct CandidateState {
@@ -244,7 +196,7 @@ impl StateQueue {
 
         self.taken += 1;
         for counter in [&class.tries, &class.kind_tries, &class.pair_tries, &class.step_tries] {
-            counter.0.fetch_add(1, Ordering::Relaxed);
+            counter.increment();
         }
         let candidate = class.waiting.swap_remove(rng.random_range(0..class.waiting.len()));
         if let Some(key) = class.waiting.is_empty().then(|| key.clone()) {
@@ -293,13 +245,6 @@ fn complexity(pattern: &LossPattern) -> u8 {
         LossPattern::Random(_) => 2,
         _ => 1,
     }
-}
-
-/// Returns the only positions at which a recording may be cut, if not all are fair. Elsewhere, a state would lack stores to
-/// mapped memory, which only a power failure loses.
-pub(super) fn valid_crash_positions(recording: &Recording, plan: &CrashPlan) -> Option<BTreeSet<usize>> {
-    let flushes = recording.flushed_at.as_ref().filter(|_| !plan.fails_power)?;
-    Some(flushes.iter().map(|time_ns| recording.position_at(*time_ns)).collect())
 }
 
 /// Chooses the positions whose states are tried.

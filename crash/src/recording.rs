@@ -13,11 +13,10 @@ use tribunal_history::NodeId;
 use tribunal_world_process::disk::model::{DiskModel, Level, Loss, LossPattern, UnknownPath};
 use tribunal_world_process::disk::{FileKinds, FileOperation};
 
-use super::execute::ExecutionRecord;
+use super::execution_record::{ExecutionRecord, RecoveryInput, StepRecord, TourLog};
 use super::history::ClientOperation;
 use super::nodes::ClusterFiles;
-use super::recover::{RecoveryInput, RestartOrder};
-use super::tour::{StepRecord, TourLog};
+use super::plan::{CrashPlan, RestartOrder};
 use tribunal_harness::execution::tour::TourStep;
 
 /// Number of models that a recording keeps of each disk, so that the one at any position takes few operations to rebuild.
@@ -384,4 +383,11 @@ impl CrashState {
             joined: self.recording.joined,
         }
     }
+}
+
+/// Returns the only positions at which a recording may be cut, if not all are fair. Elsewhere, a state would lack stores to
+/// mapped memory, which only a power failure loses.
+pub(super) fn valid_crash_positions(recording: &Recording, plan: &CrashPlan) -> Option<BTreeSet<usize>> {
+    let flushes = recording.flushed_at.as_ref().filter(|_| !plan.fails_power)?;
+    Some(flushes.iter().map(|time_ns| recording.position_at(*time_ns)).collect())
 }

@@ -8,18 +8,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use itertools::Itertools as _;
-use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tribunal_checker::{convergence, durability};
-use tribunal_history::text::listed;
 use tribunal_history::{NodeId, Outcome};
 use tribunal_world_process::disk::RecordingSettings;
 
 use super::client::{CrashClient, generator_count};
 use super::evaluate::HistoryChecks;
-use super::execute::{AbortReason, ClusterExecutor, ClusterSession, ExecutionRecord, WATCH_INTERVAL};
+use super::execute::{AbortReason, ClusterExecutor, ClusterSession, WATCH_INTERVAL};
+use super::execution_record::{ExecutionRecord, RecoveryInput};
 use super::history::{ClientOperation, build_history};
-use super::nodes::ClusterFiles;
 use super::symptom::{DIVERGES, Symptom};
 use super::symptom::{INTEGRITY_FAILS, LAGS, READS_FAIL, REVISION_GOES_BACK};
 use tribunal_harness::checks::agreement::{Agreement, Members};
@@ -33,48 +31,6 @@ const STALENESS_MAX: Duration = Duration::from_secs(3);
 
 /// The workloads that are decided only if the final polls return every message, including that of the recovery.
 const LOG_WORKLOADS: [&str; 2] = ["log", "kafka"];
-
-/// The order in which the nodes start after a crash.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(super) struct RestartOrder {
-    /// A bare quorum with the nodes that only support it, or all nodes. The client reads through the first.
-    pub first: Vec<NodeId>,
-    pub rest: Vec<NodeId>,
-}
-
-impl RestartOrder {
-    pub(crate) fn all_at_once(&self) -> Self {
-        Self {
-            first: [&self.first[..], &self.rest].concat(),
-            rest: Vec::new(),
-        }
-    }
-
-    /// Returns a clause such as `n2 and n3 restarted first, and then n1`.
-    pub(crate) fn describe(&self) -> String {
-        match self.rest.is_empty() {
-            true => "all nodes restarted together".to_owned(),
-            false => format!(
-                "{} restarted first, and then {}",
-                listed(&self.first),
-                listed(&self.rest)
-            ),
-        }
-    }
-}
-
-/// Everything that a recovery starts from.
-#[derive(Clone)]
-pub(super) struct RecoveryInput {
-    pub files: ClusterFiles,
-    pub order: RestartOrder,
-    /// The operations before the crash, the keys that they used, and the number of runs that they span.
-    pub before: Vec<Arc<ClientOperation>>,
-    pub keys: BTreeSet<String>,
-    pub depth: u32,
-    /// The node that is not a founder.
-    pub joined: Option<NodeId>,
-}
 
 impl ClusterExecutor<'_> {
     /// Starts the nodes on a crash state, and checks what they do. Returns `None` if the test was stopped.

@@ -14,18 +14,16 @@ use tribunal_world_process::cluster::stack_trace;
 
 use super::finding::CrashFinding;
 use super::properties::{describe_limits, properties, sum_coverage};
+use super::results::{SearchResults, UNDECIDED_FILE};
 use super::saved::node_directory;
-use super::series::FindingKind;
-use super::{SearchResults, SharedSearchState};
+use super::shared::SharedSearchState;
+use super::symptom::FindingKind;
 use tribunal_harness::output::run_dir::RunDir;
 use tribunal_harness::output::{RunError, Sources, TestResults, evidence};
 use tribunal_harness::support::nanos;
 use tribunal_harness::verdict::outcome::ExitPolicy;
 use tribunal_harness::verdict::untested::describe_untested;
 use tribunal_harness::verdict::{TestFailure, severity};
-
-/// The history of the last state whose check gave no verdict.
-pub(super) const UNDECIDED_FILE: &str = "undecided.jsonl";
 
 /// Writes the findings and the report.
 pub(super) fn write(

@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use tribunal_history::{Event, NodeId, Outcome};
 
+use super::execution_record::{StepRecord, TourLog};
 use super::finding::CrashFinding;
 use super::history::build_history;
 use super::plan::CrashPlan;
-use super::queue::valid_crash_positions;
-use super::recording::{CrashKind, Recording};
-use super::tour::{StepCoverage, StepRecord, TourLog};
+use super::recording::{CrashKind, Recording, valid_crash_positions};
 use tribunal_harness::checks::evaluate::CrashTestTotals;
 use tribunal_harness::execution::tour::NoEffectReason;
 use tribunal_harness::verdict::Assessed;
+
+/// The history of the last state whose check gave no verdict.
+pub(super) const UNDECIDED_FILE: &str = "undecided.jsonl";
 
 #[derive(Default)]
 pub(super) struct SearchResults {
@@ -194,4 +196,13 @@ fn has_special_catch_up(recording: &Recording, tour: &TourLog, visit: &StepRecor
             Some(*node) == visit.node && operation.time_ns() > *returned_ns && is_during(operation.time_ns())
         })
         .any(|(_, operation)| !usual.contains(&operation.kind()))
+}
+
+/// What all tours of a test have achieved with one step.
+#[derive(Default)]
+pub(super) struct StepCoverage {
+    pub ended: u64,
+    pub effective: u64,
+    pub miss: Option<NoEffectReason>,
+    pub states_tried: u64,
 }

@@ -13,39 +13,42 @@ use tribunal_history::operation::pair;
 use tribunal_history::{Ending, Event, NodeId, Operation, Record, jsonl};
 use tribunal_workload::{Completion, FunctionRoles, Reply};
 use tribunal_world_process::NetworkMode;
+use tribunal_world_process::cluster::RecordedCluster;
 use tribunal_world_process::disk::model::FileTree;
 
-use super::execute::{ClusterExecutor, DEPTH_MAX};
-use super::finding::CrashFinding;
-use super::history::{ClientOperation, build_history};
+use super::execution_record::{DEPTH_MAX, RecoveryInput};
+use super::history::ClientOperation;
 use super::nodes::ClusterFiles;
-use super::recording::CrashKind;
-use super::recover::{RecoveryInput, RestartOrder};
-use super::{SharedSearchState, WORKERS_DIR, search};
+use super::plan::RestartOrder;
+use tribunal_harness::config::spec::RunSpec;
 use tribunal_harness::config::variation::SettingsVariation;
-use tribunal_harness::support::threads::lock;
 
 const STATE_FILE: &str = "crash-state.json";
 
-/// Number of recoveries from a saved state that must all succeed, since some states fail only sometimes.
-const RECOVERIES: u32 = 5;
-
 /// The contents of [`STATE_FILE`].
 #[derive(Clone, Serialize, Deserialize)]
-struct StateRecord {
+pub(super) struct StateRecord {
     order: RestartOrder,
     keys: BTreeSet<String>,
     depth: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     joined: Option<NodeId>,
-    variation: SettingsVariation,
-    cause: String,
-    explanation: String,
+    pub variation: SettingsVariation,
+    pub cause: String,
+    pub explanation: String,
 }
 
 impl Record for StateRecord {
     const FORMAT: &'static str = "tribunal-crash-state";
     const VERSION: u32 = 1;
+}
+
+/// The nodes on which a state has failed, with their settings.
+#[derive(Clone, Copy)]
+pub(super) struct ClusterSetup<'a> {
+    pub spec: &'a RunSpec,
+    pub variation: &'a SettingsVariation,
+    pub cluster: &'a RecordedCluster,
 }
 
 /// A crash state apart from its recording.
@@ -66,12 +69,12 @@ pub(super) fn node_directory(finding: &Path, node: NodeId, nodes: usize) -> Path
 }
 
 impl SavedState {
-    pub(crate) fn new(recovery: RecoveryInput, executor: &ClusterExecutor<'_>, cause: &str, explanation: &str) -> Self {
-        let is_repeatable = recovery.files.len() == 1 || executor.spec.cluster.network == NetworkMode::Private;
+    pub(crate) fn new(recovery: RecoveryInput, setup: ClusterSetup<'_>, cause: &str, explanation: &str) -> Self {
+        let is_repeatable = recovery.files.len() == 1 || setup.spec.cluster.network == NetworkMode::Private;
         let provided = recovery
             .files
             .keys()
-            .map(|node| (*node, executor.cluster.provided_files(*node)));
+            .map(|node| (*node, setup.cluster.provided_files(*node)));
         Self {
             provided: provided.collect(),
             files: recovery.files,
@@ -80,7 +83,7 @@ impl SavedState {
                 keys: recovery.keys,
                 depth: recovery.depth,
                 joined: recovery.joined,
-                variation: executor.variation.clone(),
+                variation: setup.variation.clone(),
                 cause: cause.to_owned(),
                 explanation: explanation.to_owned(),
             }),
@@ -104,52 +107,7 @@ impl SavedState {
     }
 }
 
-/// Recovers from the state in the directory of a finding.
-pub(super) async fn recover_saved_state(shared: &SharedSearchState, directory: &Path) -> anyhow::Result<()> {
-    let loaded = load(directory, shared.test.spec.cluster.nodes);
-    let (record, mut recovery) =
-        loaded.map_err(|error| anyhow::anyhow!("cannot start {}: {error:#}", directory.display()))?;
-    let executor = ClusterExecutor::open(shared, record.variation, shared.dir.join(WORKERS_DIR).join("0"))?;
-    let Some(fresh) = search::prepare_initial_files(&executor).await? else {
-        return Ok(());
-    };
-
-    // The system file's own `files` have the paths and addresses of the earlier run.
-    for (node, files) in &mut recovery.files {
-        for path in executor.cluster.provided_files(*node) {
-            files.replace_from(&fresh[node], &path);
-        }
-    }
-
-    for _ in 0..RECOVERIES {
-        executor.kept_client.take();
-        let Some(execution) = executor.recover(&recovery, executor.spec.checks.liveness_bound).await? else {
-            break;
-        };
-        let mut results = lock(&shared.results);
-        *results.tried.entry(CrashKind::Workload).or_default() += 1;
-        results.witnesses += 1;
-        results.history = build_history(&recovery.before, &execution.steps);
-
-        if let Some(symptom) = execution.symptom {
-            let mut finding = CrashFinding::new(
-                symptom,
-                "after a crash",
-                &record.cause,
-                &record.explanation,
-                results.history.clone(),
-            );
-            finding.saved = Some(SavedState::new(recovery, &executor, &record.cause, &record.explanation));
-            finding.logs = executor.log_tails();
-            results.failed += 1;
-            results.findings.push(finding);
-            break;
-        }
-    }
-    Ok(())
-}
-
-fn load(directory: &Path, nodes: u16) -> anyhow::Result<(StateRecord, RecoveryInput)> {
+pub(super) fn load(directory: &Path, nodes: u16) -> anyhow::Result<(StateRecord, RecoveryInput)> {
     let record = StateRecord::load_within(directory, STATE_FILE)?;
     let all = (1..=nodes).map(NodeId);
     ensure!(

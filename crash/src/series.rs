@@ -1,13 +1,15 @@
 //! Crash tests that continue each other, as those of a search do.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
-use tribunal_history::NodeId;
-
-use super::queue::TryCounts;
 use super::symptom::Symptom;
-use tribunal_harness::verdict::{Cause, FailureId};
+use tribunal_harness::support::threads::lock;
+use tribunal_harness::verdict::FailureId;
+
+/// Number of counters from which on those that no queue uses are forgotten.
+const COUNTERS_MAX: usize = 200_000;
 
 /// What the crash tests of a series have done so far. A test that stands alone has an empty one.
 #[derive(Default)]
@@ -27,18 +29,6 @@ pub struct FindingSummary {
     pub needs_posix: bool,
 }
 
-/// The way in which a finding of a crash test shows, in the terms of a live run where it has them.
-#[derive(Clone, Debug)]
-pub(super) enum FindingKind {
-    /// The check with this ID has rejected the history.
-    History(String),
-    /// This node has exited.
-    Exit(NodeId, Cause),
-    Divergence,
-    /// Anything else.
-    Other(Cause),
-}
-
 impl CrashSeries {
     /// Returns the number of tries of each class of states that has had one.
     pub fn try_counts(&self) -> BTreeMap<String, u64> {
@@ -50,5 +40,52 @@ impl CrashSeries {
         for (class, count) in tried {
             self.tries.raise_to_at_least(class, *count);
         }
+    }
+}
+
+/// The number of tries of each class, by all workers.
+#[derive(Default)]
+pub(super) struct TryCounts(Mutex<BTreeMap<String, Arc<AtomicU64>>>);
+
+impl TryCounts {
+    pub(crate) fn counter(&self, name: String) -> TryCounter {
+        TryCounter(Arc::clone(lock(&self.0).entry(name).or_default()))
+    }
+
+    pub(crate) fn nonzero_counts(&self) -> BTreeMap<String, u64> {
+        let counters = lock(&self.0);
+        let counts = counters
+            .iter()
+            .map(|(name, tries)| (name.clone(), tries.load(Ordering::Relaxed)));
+        counts.filter(|(_, count)| *count > 0).collect()
+    }
+
+    pub(crate) fn raise_to_at_least(&self, name: &str, count: u64) {
+        // The count comes from a file, and must not overflow the cost of a class.
+        const INHERITED_MAX: u64 = 1_000;
+        self.counter(name.to_owned())
+            .0
+            .fetch_max(count.min(INHERITED_MAX), Ordering::Relaxed);
+    }
+
+    /// Forgets the classes that have neither a try nor a waiting state.
+    pub(crate) fn remove_unused_counters(&self) {
+        let mut counters = lock(&self.0);
+        counters.retain(|_, tries| Arc::strong_count(tries) > 1 || tries.load(Ordering::Relaxed) > 0);
+        if counters.len() > COUNTERS_MAX {
+            counters.retain(|_, tries| Arc::strong_count(tries) > 1);
+        }
+    }
+}
+
+pub(super) struct TryCounter(Arc<AtomicU64>);
+
+impl TryCounter {
+    pub(crate) fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn increment(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use tribunal_history::crash::NodeExit;
 use tribunal_history::{Finding, NodeId};
 
-use super::series::FindingKind;
 use tribunal_harness::checks::replica_dumps::NodeDumps;
 use tribunal_harness::output::describe_finding;
 use tribunal_harness::verdict::Cause;
@@ -170,6 +169,18 @@ impl Symptom {
     pub(crate) fn describe(&self) -> String {
         format!("{} ({})", self.kind, self.detail)
     }
+}
+
+/// The way in which a finding of a crash test shows, in the terms of a live run where it has them.
+#[derive(Clone, Debug)]
+pub(super) enum FindingKind {
+    /// The check with this ID has rejected the history.
+    History(String),
+    /// This node has exited.
+    Exit(NodeId, Cause),
+    Divergence,
+    /// Anything else.
+    Other(Cause),
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use tribunal_harness::fixtures::{ROWS, Recorded};
 use tribunal_harness::verdict::outcome::{decide, exit_code};
 
 use super::evaluate::{HistoryChecks, evaluate_execution};
-use super::execute::ExecutionRecord;
+use super::execution_record::ExecutionRecord;
 use super::finding::CrashFinding;
 use super::properties::properties;
 use super::properties::tests::sufficient_results;

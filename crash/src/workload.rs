@@ -12,7 +12,8 @@ use tribunal_history::NodeId;
 use tribunal_world_process::disk::{RecordingSettings, monotonic_ns};
 
 use super::client::CrashClient;
-use super::execute::{AbortReason, ClusterExecutor, ClusterSession, ExecutionRecord, WATCH_INTERVAL};
+use super::execute::{AbortReason, ClusterExecutor, ClusterSession, WATCH_INTERVAL};
+use super::execution_record::ExecutionRecord;
 use super::history::{ClientOperation, effective_removals};
 use super::nodes::ClusterFiles;
 use super::symptom::SETUP_FAILS;

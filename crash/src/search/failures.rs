@@ -9,8 +9,9 @@ use tribunal_world_process::disk::model::Level;
 
 use super::SearchWorker;
 use super::reduce::{Confirmation, Doubts, Patience, Recoveries, Reduction, confirm};
-use crate::execute::ExecutionRecord;
-use crate::finding::{CrashFinding, FailedState, FailureCondition};
+use crate::execution_record::ExecutionRecord;
+use crate::failed_state::{FailedState, FailureCondition};
+use crate::finding::CrashFinding;
 use crate::history::build_history;
 use crate::recording::{CrashKind, CrashState};
 use crate::results::SearchResults;
@@ -151,7 +152,11 @@ impl SearchWorker<'_> {
             if !self.shared.is_over() {
                 self.try_other_quorum(&mut failed).await?;
             }
-            self.add_finding(CrashFinding::from_failed_state(failed, &self.executor));
+            self.add_finding(CrashFinding::from_failed_state(
+                failed,
+                self.executor.setup(),
+                self.shared.plan.level,
+            ));
         }
         Ok(())
     }
@@ -186,7 +191,7 @@ impl SearchWorker<'_> {
             failures += u32::from(again.is_some_and(|again| again.is_same_failure(&failed)));
         }
 
-        let mut finding = CrashFinding::from_failed_state(failed, &self.executor);
+        let mut finding = CrashFinding::from_failed_state(failed, self.executor.setup(), self.shared.plan.level);
         if !self.shared.is_stopped() {
             finding.note_failure_rate(failures, RECOVERIES);
         }

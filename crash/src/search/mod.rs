@@ -19,14 +19,14 @@ use tribunal_world_process::disk::FileKinds;
 use tribunal_world_process::disk::model::{DiskModel, LossPattern};
 
 use super::client::generator_count;
-use super::execute::{ClusterExecutor, DEPTH_MAX, ExecutionRecord};
+use super::execute::ClusterExecutor;
+use super::execution_record::{DEPTH_MAX, ExecutionRecord, RecoveryInput};
 use super::nodes::ClusterFiles;
 use super::plan::NodeRoles;
 use super::queue::{CandidateState, StateQueue};
 use super::recording::{CrashKind, CrashState, Recording, RunStart};
-use super::recover::RecoveryInput;
+use super::shared::{SharedSearchState, WORKERS_DIR};
 use super::workload::{WorkloadScript, WorkloadShape};
-use super::{SharedSearchState, WORKERS_DIR};
 use tribunal_harness::config::variation::SettingsVariation;
 use tribunal_harness::support::threads::lock;
 use tribunal_harness::support::waiting::unless_stopped;

@@ -12,7 +12,7 @@ use tribunal_world_process::log_tail;
 
 use super::SearchWorker;
 use crate::evaluate::HistoryChecks;
-use crate::execute::ExecutionRecord;
+use crate::execution_record::ExecutionRecord;
 use crate::finding::CrashFinding;
 use crate::history::{ClientOperation, build_workload_history};
 use crate::recording::{CrashKind, Recording, RunStart};
@@ -185,7 +185,8 @@ impl SearchWorker<'_> {
                 symptom,
                 execution,
                 events,
-                &self.executor,
+                &self.executor.variation,
+                self.executor.log_tails(),
             )),
         }
 

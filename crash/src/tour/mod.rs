@@ -6,6 +6,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use super::execution_record::StepRecord;
 use futures_util::future::join_all;
 use itertools::Itertools as _;
 use rand::seq::SliceRandom as _;
@@ -33,41 +34,6 @@ const STALL_MIN: Duration = Duration::from_secs(2);
 
 /// Most steps restart nodes, so a tour may take this multiple of the time that the store needed to serve.
 const STARTS_PER_TOUR: u32 = 10;
-
-/// The course of one tour.
-#[derive(Default)]
-pub(super) struct TourLog {
-    pub visits: Vec<StepRecord>,
-    /// What the tour has done to the nodes, and when.
-    pub actions: Vec<(u64, String)>,
-    /// The times at which it has restarted each node.
-    pub restarts: Vec<(u64, NodeId)>,
-}
-
-/// One step of one tour.
-pub(super) struct StepRecord {
-    pub step: TourStep,
-    /// The node that falls behind, or gets the command. Steady writes have none.
-    pub node: Option<NodeId>,
-    pub began_ns: u64,
-    /// `None` until the step has ended. An error says why it had no effect.
-    pub effect: Option<Result<(), NoEffectReason>>,
-}
-
-impl TourLog {
-    pub(crate) fn step_at(&self, time_ns: u64) -> Option<&StepRecord> {
-        self.visits.iter().rfind(|visit| visit.began_ns <= time_ns)
-    }
-}
-
-/// What all tours of a test have achieved with one step.
-#[derive(Default)]
-pub(super) struct StepCoverage {
-    pub ended: u64,
-    pub effective: u64,
-    pub miss: Option<NoEffectReason>,
-    pub states_tried: u64,
-}
 
 /// Runs a tour on nodes that were started at `started_ns`. `first_client` has performed the workload's setup.
 pub(super) async fn run<'a>(

@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use tribunal_world_process::disk::model::{Fate, Level};
 
-use crate::finding::FailedState;
+use crate::failed_state::FailedState;
 use crate::recording::CrashState;
 use crate::symptom::BREAKS_PROTOCOL;
 

@@ -9,10 +9,10 @@ use tribunal_world_process::disk::model::{DiskModel, FileTree, LossPattern};
 use tribunal_world_process::disk::{FileKinds, FileOperation};
 
 use super::*;
-use crate::execute::ExecutionRecord;
-use crate::finding::FailureCondition;
+use crate::execution_record::ExecutionRecord;
+use crate::failed_state::FailureCondition;
+use crate::plan::RestartOrder;
 use crate::recording::{CrashKind, Recording, RunStart};
-use crate::recover::RestartOrder;
 use crate::symptom::{self, Symptom, SymptomKind};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
