@@ -29,9 +29,9 @@ def leak() -> str:
 def log_in_parts() -> None:
     """Writes a line to standard error, in two parts that split a secret."""
     line = f"{DECOY} {SECRETS[0]} {leak()}\n".encode()
-    os.write(2, line[: len(DECOY) + 8])
+    os.write(2, line[: len(DECOY) + 6])
     time.sleep(0.01)
-    os.write(2, line[len(DECOY) + 8 :])
+    os.write(2, line[len(DECOY) + 6 :])
 
 
 def serve(mode: str, host: str, port: str, data: str) -> None:
