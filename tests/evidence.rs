@@ -242,6 +242,48 @@ fn edn_export_of_sessions_warns_about_real_time() {
     );
 }
 
+/// After its timeout, client 1 continues as process 3 inside Tribunal.
+#[test]
+fn finding_quotes_data_that_looks_like_its_own_words() {
+    let long = "v".repeat(300);
+    let shortened = tribunal_history::text::shorten(long.clone());
+    for [key, old, new] in [
+        ["owner", "client 2", "client 3"],
+        ["client 3", "n1", "Client 3 on n1. T1 must precede T2"],
+        ["transaction by", &long, &shortened.replace("300", "299")],
+    ] {
+        let history = format!(
+            "{HEADER}\n1,put,other,a,0,5,timeout\n1,put,{key},{old},6,10,ok\n\
+             2,put,{key},\"{new}\",20,30,ok\n1,get,{key},{old},40,50,ok\n"
+        );
+        let (code, text) = check(&[("h", &history)], "h");
+        let text = Vec::from_iter(text.split_whitespace()).join(" ");
+        let old = if old == long { shortened.as_str() } else { old };
+        let phrases = [
+            format!("Client 1 read {old} from {key} at"),
+            format!("client 2 wrote {new} to {key} ("),
+        ];
+        assert!(
+            code == 1 && phrases.iter().all(|phrase| text.contains(phrase)),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn edges_of_a_cycle_name_clients_as_the_file_does() {
+    let history = format!(
+        "{HEADER}\n1,put,z,a,0,5,timeout\n1,put,x,a,6,10,ok\n1,get,y,,11,12,ok\n2,put,y,a,6,10,ok\n2,get,x,,11,12,ok\n"
+    );
+    let (code, text) = check(&[("h", &history)], "h --consistency sequential");
+    let text = Vec::from_iter(text.split_whitespace()).join(" ");
+    assert!(
+        code == 1 && text.contains("Operations T1") && text.contains("client 1 ran T"),
+        "{text}"
+    );
+    assert!(!text.contains("client 3"), "{text}");
+}
+
 #[test]
 fn long_values_are_shortened_and_bounded() {
     let history = |length: usize| {

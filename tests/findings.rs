@@ -69,7 +69,7 @@ fn cycle_finding_is_drawn_as_dependency_graph() {
     assert_eq!(page.matches("<li><b>T").count(), 2, "one line for each edge");
     assert!(!page.contains("<x>"));
     assert_eq!(report.findings[0].culprits().len(), 2);
-    assert_eq!(tribunal_reports::finding_lines(&report.findings[0]).len(), 3);
+    assert_eq!(report.findings[0].lines().len(), 3);
 }
 
 #[test]

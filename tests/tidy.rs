@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The crates of the workspace that each crate may depend on, as drawn in `docs/internals/architecture.md`.
-const ARROWS: [(&str, &[&str]); 28] = [
+const ARROWS: [(&str, &[&str]); 29] = [
     ("testing", &[]),
     (
         "batch",
@@ -91,7 +91,8 @@ const ARROWS: [(&str, &[&str]); 28] = [
     ("secrets", &[]),
     ("disk", &[]),
     ("switch", &[]),
-    ("history", &[]),
+    ("history", &["macros"]),
+    ("macros", &[]),
     ("image", &[]),
     ("maelstrom", &["secrets"]),
     ("proto", &[]),

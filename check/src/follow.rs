@@ -5,12 +5,13 @@ use tribunal_checker::Consistency;
 use tribunal_checker::online::{self, Followed, Reason, Violation};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::text::listed;
+use tribunal_history::text::shorten;
 use tribunal_history::{EventView, Finding, Outcome};
 
 use super::HistoryCheck;
 use super::decide::Decision;
 use super::follow_inference::Inferred;
-use super::long_values::abbreviate;
+
 use super::resolve::ResolvedHistory;
 use super::witness::WitnessSearch;
 use tribunal_harness::checks::streamed::OnlineCheck;
@@ -42,7 +43,7 @@ impl HistoryCheck<'_> {
     /// Follows the history to its end, and passes on each violation as soon as it is certain.
     pub fn follow(&self, violated: &mut dyn FnMut(&Violation)) -> anyhow::Result<FollowResult> {
         let violated = &mut |violation: &Violation| {
-            let operation = abbreviate(&violation.operation);
+            let operation = shorten(violation.operation.clone());
             violated(&Violation {
                 operation,
                 ..violation.clone()

@@ -17,7 +17,7 @@ mod follow;
 mod follow_inference;
 mod infer;
 mod input;
-mod long_values;
+
 pub mod mapping;
 mod model;
 mod readings;

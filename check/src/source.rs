@@ -7,8 +7,8 @@ use anyhow::anyhow;
 use tribunal_checker::{CheckError, Consistency, HistoryVerdict};
 use tribunal_history::import::{self, EventPositions, ReadOptions, Stream, edn::Position};
 use tribunal_history::text::{listed, plural};
-use tribunal_history::time::moment;
-use tribunal_history::{Event, Finding, Outcome, ProcessId, Seq, Value};
+use tribunal_history::time::Label;
+use tribunal_history::{Event, Finding, Outcome, ProcessId, Seq, Value, text};
 
 /// Returns true if the clients of a history look like the IDs of requests. A short example may be meant that way.
 fn has_one_client_per_operation(events: &[Event]) -> bool {
@@ -127,7 +127,7 @@ impl<'a> HistorySource<'a> {
                 false => "no client ran more than one operation",
             };
             verdict.outcome = Outcome::Vacuous;
-            verdict.detail = format!(
+            verdict.detail = text!(
                 "{cause}, so {} was not tested; name the field with --mapping 'fields.NAME=\"client\"'",
                 verdict.consistency
             );
@@ -162,17 +162,15 @@ impl<'a> HistorySource<'a> {
 
     /// Names the clients in the findings as the file does, and adds the lines of their operations.
     pub(crate) fn annotate_findings(&self, judgement: &mut HistoryVerdict) {
+        let number = |process: ProcessId| self.clients.get(&process).copied();
         for finding in &mut judgement.findings {
-            for operation in &mut finding.operations {
-                operation.process = *self.clients.get(&operation.process).unwrap_or(&operation.process);
-            }
-            finding.sentence = restore_client_numbers(&finding.sentence, &self.clients);
+            finding.renumber_clients(number);
             if let Some(lines) = self.describe_source_lines(finding) {
-                finding.context = format!("{} {lines}", finding.context).trim_start().to_owned();
+                finding.context += if finding.context.is_empty() { "" } else { " " };
+                finding.context += lines;
             }
         }
-        judgement.detail = restore_client_numbers(&judgement.detail, &self.clients);
-        super::long_values::shorten(judgement);
+        judgement.detail = judgement.detail.with_client_numbers(number);
     }
 
     /// Returns a sentence with the lines on which a finding's operations start, unless it would add nothing.
@@ -189,21 +187,7 @@ impl<'a> HistorySource<'a> {
         }
 
         let lines: BTreeSet<usize> = rows.map(|(_, at)| at.line).collect();
-        let is_needed = !moment(finding.time_ns).starts_with("line") && (2..=LINES_MAX).contains(&lines.len());
+        let is_needed = Label::of(finding.time_ns) != Some(Label::Line) && (2..=LINES_MAX).contains(&lines.len());
         is_needed.then(|| format!("The operations start on lines {} of the file.", listed(lines)))
     }
-}
-
-fn restore_client_numbers(text: &str, origins: &BTreeMap<ProcessId, ProcessId>) -> String {
-    // A sentence may begin with the word, so its first letter is not matched.
-    let mut parts = text.split_inclusive("lient ");
-    let mut renumbered = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let (number, rest) = part.split_at(part.bytes().take_while(u8::is_ascii_digit).count());
-        match number.parse().ok().and_then(|number| origins.get(&ProcessId(number))) {
-            Some(origin) => renumbered += &format!("{origin}{rest}"),
-            None => renumbered += part,
-        }
-    }
-    renumbered
 }

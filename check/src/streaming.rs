@@ -163,7 +163,7 @@ impl HistoryCheck<'_> {
             return Ok(Some(ReadHistory::Decided(decision)));
         };
         if !self.has_other_readings(history) {
-            self.monitor.notify(CheckEvent::Violated(&finding.sentence));
+            self.monitor.notify(CheckEvent::Violated(&finding.full_sentence()));
         }
         Ok(Some(ReadHistory::Violated(decision)))
     }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_checker::{Consistency, HistoryVerdict};
-use tribunal_history::{Ending, EventView, Outcome, ProcessId, ValueView};
+use tribunal_history::{Ending, EventView, Outcome, ProcessId, ValueView, text};
 
 use super::HistoryCheck;
 use super::decide::Decision;
@@ -52,7 +52,7 @@ impl MissingWitness {
             verdict.add_gap(&format!("lost writes and stale reads, since {reason}"));
         } else {
             verdict.outcome = Outcome::Vacuous;
-            verdict.detail = format!("{reason}, so no read could have missed a write");
+            verdict.detail = text!("{reason}, so no read could have missed a write");
         }
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, Event, Invocation, NodeId, Outcome, ProcessId, Seq, Value};
+use tribunal_history::{AnomalyClass, Event, Invocation, NodeId, Outcome, ProcessId, Seq, Value, text};
 
 use crate::consistency::Consistency;
 use crate::guarantees::counters;
@@ -179,8 +179,11 @@ fn explain_null(mut verdict: HistoryVerdict, initial: &Value) -> HistoryVerdict 
     for finding in verdict.findings.iter_mut().filter(|_| !initial.is_null()) {
         let is_about_dependencies =
             finding.class != AnomalyClass::PhantomValue && Consistency::StrictSerializable.forbids(finding.class);
-        if is_about_dependencies && finding.sentence.contains("nil") {
-            finding.sentence += &format!(" Here, nil stands for the initial value {initial}.");
+        let outputs = finding.operations.iter().map(|operation| &operation.output);
+        let mut steps = outputs.flat_map(|output| fields::transaction_steps(output).unwrap_or_default());
+        let reads_null = steps.any(|step| matches!(fields::split_step(step), Some((_, _, Value::Null))));
+        if is_about_dependencies && reads_null {
+            finding.sentence += text!(" Here, nil stands for the initial value {initial}.");
         }
     }
     verdict

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use itertools::Itertools;
 use tribunal_history::operation::PairError;
-use tribunal_history::text::{grouped, plural};
-use tribunal_history::{Ending, Finding, Operation, Outcome, Seq};
+use tribunal_history::text::{ToText, grouped, plural};
+use tribunal_history::{Ending, Finding, Operation, Outcome, Seq, Text, text};
 
 use crate::consistency::Consistency;
 use crate::spec::ParseOperation;
@@ -84,7 +84,7 @@ pub struct HistoryVerdict {
     /// The engines that decided.
     pub engine: String,
     /// A summary for people: the counts, or why the verdict is open and which limit to raise.
-    pub detail: String,
+    pub detail: Text,
     /// The parts of the history that could not be checked. `detail` names them too.
     pub unchecked: Option<String>,
     /// The findings, in the order in which they became complete; those without a narrow name come last.
@@ -140,16 +140,16 @@ impl HistoryVerdict {
             certificates_verified: 0,
             steps: operations.len() as u64,
             engine: String::new(),
-            detail: String::new(),
+            detail: Text::default(),
             unchecked: None,
             findings: Vec::new(),
         }
     }
 
     /// Describes the numbers of operations and keys.
-    pub(crate) fn describe_counts(&self) -> String {
+    pub(crate) fn describe_counts(&self) -> Text {
         let keys = format_key_count(self.partitions);
-        format!(
+        text!(
             "{} on {keys} ({} observed a value, {} indeterminate, {} failed)",
             plural(self.operations, "operation"),
             grouped(self.reads),
@@ -159,15 +159,15 @@ impl HistoryVerdict {
     }
 
     /// Sets the outcome, and puts its reason before the detail.
-    pub(crate) fn set_outcome(&mut self, outcome: Outcome, why: &str) {
+    pub(crate) fn set_outcome(&mut self, outcome: Outcome, why: &(impl ToText + ?Sized)) {
         self.outcome = outcome;
-        self.detail = format!("{why}; {}", self.detail);
+        self.detail = why.to_text() + "; " + &self.detail;
     }
 
     /// Records that two parts of the checker disagree.
     pub(crate) fn record_internal_disagreement(&mut self, error: &str) {
         self.outcome = Outcome::Error;
-        self.detail = format!("internal error in the checker, please report it: {error}");
+        self.detail = text!("internal error in the checker, please report it: {error}");
     }
 
     /// Concludes from the findings of an engine that checked `reads` results. The detail is the sentence of the first
@@ -181,8 +181,8 @@ impl HistoryVerdict {
     ) -> Self {
         let (outcome, detail) = match findings.first() {
             Some(first) => (Outcome::Fail, first.sentence.clone()),
-            None if reads == 0 => (Outcome::Vacuous, passed),
-            None => (Outcome::Pass, passed),
+            None if reads == 0 => (Outcome::Vacuous, passed.into()),
+            None => (Outcome::Pass, passed.into()),
         };
         Self {
             outcome,

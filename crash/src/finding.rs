@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use regex_lite::Regex;
 use tribunal_history::report::FaultSummary;
-use tribunal_history::{AnomalyClass, Event, Finding, NodeId};
+use tribunal_history::{AnomalyClass, Event, Finding, NodeId, text};
 use tribunal_reports::FileOperationRow;
 use tribunal_world_process::disk::model::Level;
 
@@ -47,19 +46,15 @@ impl CrashFinding {
             Some(finding) => (symptom.detail.clone(), *finding),
             None => {
                 let when_exactly = if when == AFTER_A_CRASH { "after the crash" } else { when };
-                let (initial, rest) = when_exactly.split_at(1);
-                let sentence = format!("{}{rest}, {}.", initial.to_uppercase(), symptom.describe());
+                let sentence = text!("{when_exactly}, {}.", symptom.describe()).capitalized();
                 let mut finding = Finding::new(property, AnomalyClass::BrokenPromise, sentence);
                 finding.time_ns = history.last().map_or(0, Event::time_ns);
                 (format!("{} {when}", symptom.kind), finding)
             }
         };
         property.clone_into(&mut finding.property);
+        finding.sentence += text!(" {explanation}");
 
-        // The edges of a cycle must stay at the end of its sentence.
-        let mut lines = tribunal_reports::finding_lines(&finding);
-        lines[0] = format!("{} {explanation}", abbreviate_long_lists(&lines[0]));
-        finding.sentence = lines.join(" ");
         Self {
             kind,
             symptom,
@@ -151,8 +146,8 @@ impl CrashFinding {
     pub(crate) fn note_failure_rate(&mut self, failures: u32, recoveries: u32) {
         let rate = format!("failed in {failures} of {recoveries} recoveries from the same files");
         self.headline += &format!(" · it {rate}");
-        let lead = format!("This state {rate}, which suggests a race, or state outside {{data}}. ");
-        self.finding.sentence.insert_str(0, &lead);
+        let lead = text!("This state {rate}, which suggests a race, or state outside {{data}}. ");
+        self.finding.sentence = lead + &self.finding.sentence;
     }
 
     /// Returns true if a failure has the same symptom, and meets all conditions of this finding.
@@ -188,14 +183,6 @@ impl CrashFinding {
         let has = [ReadAfterKill, NoResponse, Posix, SecondCrash, DuringTour].map(|one| self.conditions.contains(&one));
         (has, self.conditions.len())
     }
-}
-
-/// Leaves out the middle of long lists. A recovery reads everything that the workload has written.
-fn abbreviate_long_lists(sentence: &str) -> String {
-    let list = Regex::new(r"\[((?:[^\s\[\]]+ ){4})(?:[^\s\[\]]+ ){4,}((?:[^\s\[\]]+ ){3}[^\s\[\]]+)\]");
-    list.expect("a valid pattern")
-        .replace_all(sentence, "[$1… $2]")
-        .into_owned()
 }
 
 #[cfg(test)]

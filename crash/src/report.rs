@@ -7,8 +7,7 @@ use itertools::Itertools as _;
 use tribunal_history::file::replace;
 use tribunal_history::operation::pair;
 use tribunal_history::report::{RunOutcome, RunSummary};
-use tribunal_history::{Event, PropertyClass, Report, jsonl};
-use tribunal_reports::outage::add_excerpt;
+use tribunal_history::{Event, PropertyClass, Report, jsonl, text};
 use tribunal_reports::{FILE_OPERATIONS_FILE, grouped, plural};
 use tribunal_world_process::cluster::stack_trace;
 
@@ -38,7 +37,7 @@ pub(super) fn write(
         let directory = dir.path().join(format!("findings/{number}"));
         save_finding(finding, &directory).map_err(RunError::write(&directory))?;
         if finding.saved.is_some() {
-            finding.finding.context = format!(
+            finding.finding.context = text!(
                 "{} failed with this cause. findings/{number}{} has the files as the crash left them.",
                 plural(finding.states, "state"),
                 if shared.plan.is_cluster { "" } else { "/data" }
@@ -51,11 +50,9 @@ pub(super) fn write(
         if let FindingKind::Exit(node, _) = finding.kind
             && let Some(log) = finding.logs.get(&node)
         {
-            add_excerpt(
-                &mut finding.finding,
-                &format!("The last output of {node}"),
-                &stack_trace(log),
-            );
+            finding
+                .finding
+                .add_excerpt(&format!("The last output of {node}"), &stack_trace(log));
         }
     }
 

@@ -18,7 +18,7 @@ fn crash_test_of(recorded: Recorded) -> u8 {
         .seen
         .unexpected_exits
         .first()
-        .map(|exit| Symptom::new(EXITS, exit));
+        .map(|exit| Symptom::new(EXITS, exit.as_str()));
     let divergence = recorded
         .seen
         .holdings

@@ -52,8 +52,7 @@ pub mod output;
 pub mod phantom;
 #[doc(hidden)]
 pub mod picture;
-#[doc(hidden)]
-pub mod reason;
+
 #[doc(hidden)]
 pub mod record;
 pub mod report;
@@ -103,6 +102,7 @@ pub use report::{Outcome, Property, PropertyClass, Report};
 pub use sequence::{Sequence, SequenceStep};
 #[doc(hidden)]
 pub use simulated::{Environment, FailingSeed, SimulatedPlan, SweepSummary, TraceSummary};
+pub use text::Text;
 pub use value::Value;
 #[doc(hidden)]
 pub use view::{CompletionView, EventView, InvocationView, ValueView};

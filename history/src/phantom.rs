@@ -3,7 +3,7 @@
 //! A range over known keys is recorded as one read of each key. In the invocation, such a read has [`RANGE_READ`] in the
 //! place of its value, as in `["r", "x", "range"]`.
 
-use crate::reason::Dependency;
+use crate::finding::DependencyKind;
 use crate::{AnomalyClass, DrawnOperation, Finding, Value};
 
 /// The marker of a read that is part of a range.
@@ -33,9 +33,12 @@ impl Phantom {
                 rows.windows(2).any(differs).then_some(Self::Pmp)
             }
             AnomalyClass::G2Item => {
-                let mut first_reads = finding.blocked.iter().filter_map(|blocked| {
-                    let edge = Dependency::parse(&blocked.why).filter(|edge| edge.kind == "read-write")?;
-                    *row_presence_by_step(finding.operations.get(blocked.operation)?, &edge.key?).first()?
+                let missed = finding
+                    .cycle()
+                    .iter()
+                    .filter(|one| one.edge.kind == DependencyKind::ReadWrite);
+                let mut first_reads = missed.filter_map(|one| {
+                    *row_presence_by_step(finding.operations.get(one.operation)?, one.edge.key.as_ref()?).first()?
                 });
                 first_reads.any(|has_row| !has_row).then_some(Self::G2)
             }

@@ -32,13 +32,20 @@ impl Label {
         (UNTIMED_NS + self as u64).saturating_add(number.saturating_mul(STEP_NS))
     }
 
+    /// Returns the label of a substitute, or `None` for a time.
+    pub fn of(time_ns: u64) -> Option<Self> {
+        let labels = [Self::Line, Self::Time, Self::Transaction];
+        let label = labels.into_iter().find(|label| time_ns % STEP_NS == *label as u64);
+        (!is_time(time_ns)).then_some(label.unwrap_or(Self::Event))
+    }
+
     /// Returns the noun before the number of a substitute, and the unit of a difference between two.
     pub fn nouns(time_ns: u64) -> (&'static str, &'static str) {
-        match time_ns % STEP_NS {
-            label if label == Self::Line as u64 => ("line", "line"),
-            label if label == Self::Time as u64 => ("time", "time unit"),
-            label if label == Self::Transaction as u64 => ("transaction", "transaction"),
-            _ => ("event", "event"),
+        match Self::of(time_ns) {
+            Some(Self::Line) => ("line", "line"),
+            Some(Self::Time) => ("time", "time unit"),
+            Some(Self::Transaction) => ("transaction", "transaction"),
+            Some(Self::Event) | None => ("event", "event"),
         }
     }
 }

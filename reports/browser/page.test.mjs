@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, mkdtempSync, rmSync, statSync } from "node:fs";
+import { existsSync, mkdtempSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
@@ -278,6 +278,15 @@ test("the summary is readable without JavaScript", async () => {
   for (const part of ["FAIL", "read k1 → 489", "became leader at term 2", "Correctness", "needs JavaScript"]) {
     assert.ok(text.includes(part), part);
   }
+});
+
+test("a history without nodes gets none on its page", async () => {
+  const file = join(scratch, "no-nodes.csv");
+  const operations = ["1,write,x,1,0,10,ok", "2,write,x,2,20,30,ok", "3,read,x,1,40,50,ok"];
+  writeFileSync(file, ["client,operation,key,value,start,end,status", ...operations].join("\n"));
+  const page = await visit(reportOf(scratch, "check", ["check", file]), { fragment: "#finding=1" });
+  assert.match((await details(page)).Result, /^succeeded after/);
+  assert.doesNotMatch(await page.locator("#timeline").textContent(), /n0/);
 });
 
 test("every label has enough contrast, and nothing is wider than a phone", async () => {

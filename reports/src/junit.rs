@@ -140,14 +140,14 @@ fn status_with_findings(property: &Property, report: &Report) -> TestCaseStatus 
     }
     status
         .set_type(first.class.name())
-        .set_message(sanitize_text(&first.sentence))
+        .set_message(sanitize_text(&first.full_sentence()))
         .set_description(words::clip(&text, TEXT_CHARS_MAX * 5));
     status
 }
 
 fn append_finding_description(text: &mut String, finding: &Finding) {
-    let _ = write!(text, "\n{}\n", sanitize_text(&finding.sentence));
-    for line in finding.context.lines() {
+    let _ = write!(text, "\n{}\n", sanitize_text(&finding.full_sentence()));
+    for line in finding.full_context().lines() {
         let _ = writeln!(text, "{}", sanitize_text(line));
     }
     for lane in crate::findings::quorum::lane_lines(finding) {

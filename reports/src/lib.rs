@@ -36,7 +36,7 @@ mod write;
 use tribunal_drawing::words;
 
 pub use collect::{Counting, FaultSuccesses, fault_summaries, function_counts, leader_spans};
-pub use findings::finding_lines;
+
 pub use findings::{FILE_OPERATIONS_FILE, FileOperationMark, FileOperationRow, TraceNode, TraceState, TraceStates};
 pub use findings::{LaneNode, LaneStep, NodeLanes, ProcessState, StepKind};
 pub use html::{Annotate, Annotation, NO_ANNOTATIONS, ORIGIN_FILE, brief, html};

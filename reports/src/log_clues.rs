@@ -11,7 +11,7 @@ use tribunal_history::{Finding, NodeId};
 use crate::html::log_text::{Level, ShortLine};
 use crate::html::logs::NEW_LEADER;
 pub use crate::html::logs::node_log;
-use crate::outage::{add_excerpt, clip_to_one_line};
+use crate::outage::clip_to_one_line;
 use crate::words::{moment, plural};
 
 /// The heading of the excerpt from [`Warnings`].
@@ -100,8 +100,9 @@ impl Warnings {
 
     /// Adds those before a finding that it does not quote yet, errors and rare ones first.
     pub fn add_to(&self, finding: &mut Finding) {
+        let quoted = finding.full_context();
         let mut lines = Vec::from_iter(self.kinds.values().filter(|(first, ..)| {
-            (self.first_fault_ns..=finding.time_ns).contains(&first.time_ns) && !finding.context.contains(&first.text)
+            (self.first_fault_ns..=finding.time_ns).contains(&first.time_ns) && !quoted.contains(&first.text)
         }));
         lines.sort_by_key(|(_, level, times)| (*level != Level::Error, *times));
         lines.truncate(WARNINGS_MAX);
@@ -116,6 +117,6 @@ impl Warnings {
                 first.text
             )
         });
-        add_excerpt(finding, WARNINGS, &Vec::from_iter(lines));
+        finding.add_excerpt(WARNINGS, &Vec::from_iter(lines));
     }
 }

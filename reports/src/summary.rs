@@ -5,8 +5,9 @@
 
 use std::fmt::Write as _;
 
+use tribunal_history::finding::Excerpt;
 use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
-use tribunal_history::{Finding, Manifest, Outcome, Property, PropertyClass, Report};
+use tribunal_history::{Finding, Manifest, NodeId, Outcome, Property, PropertyClass, Report};
 
 use crate::findings::quorum;
 use crate::text::{fenced, markdown as escape, printed};
@@ -103,16 +104,17 @@ fn format_run_summary(run: &RunSummary, report: &Report) -> String {
         0 => String::new(),
         nodes => format!(", {}", words::plural(nodes as u64, "node")),
     };
-    let mut parts = vec![
-        format!("{}{nodes}", escape(&run.system)),
-        format!("workload {}, concurrency {}", escape(&run.workload), run.clients),
-        words::plural(
-            report.operations.iter().map(|counts| counts.ok).sum(),
-            "successful operation",
-        ),
-    ];
-    if run.duration_ns > 0 {
-        parts.insert(2, words::duration(run.duration_ns));
+    let mut parts = vec![format!("{}{nodes}", escape(&run.system))];
+    parts.push(match run.clients {
+        0 => format!("workload {}", escape(&run.workload)),
+        clients => format!("workload {}, concurrency {clients}", escape(&run.workload)),
+    });
+    parts.extend((run.duration_ns > 0).then(|| words::duration(run.duration_ns)));
+
+    // A task without clients, such as an exploration, has no operations to count.
+    if run.clients > 0 || !report.operations.is_empty() {
+        let succeeded = report.operations.iter().map(|counts| counts.ok).sum();
+        parts.push(words::plural(succeeded, "successful operation"));
     }
     parts.extend(run.seed.map(|seed| format!("seed {seed}")));
     parts.extend(
@@ -200,12 +202,11 @@ fn format_finding(index: usize, finding: &Finding) -> String {
     if let Some(key) = &finding.key {
         let _ = write!(text, " on {}", escape(key));
     }
-    let _ = write!(text, "\n\n{}\n", escape(&finding.sentence));
-    let (context, excerpts) = crate::outage::split_context(finding);
-    if !context.is_empty() {
-        let _ = write!(text, "\n{}\n", escape(context));
+    let _ = write!(text, "\n\n{}\n", escape(&finding.full_sentence()));
+    if !finding.context.is_empty() {
+        let _ = write!(text, "\n{}\n", escape(&finding.context));
     }
-    for (heading, lines) in excerpts {
+    for Excerpt { heading, text: lines } in &finding.excerpts {
         let _ = write!(text, "\n{}:\n\n{}", escape(heading), fenced("text", &printed(lines)));
     }
     let lanes = quorum::lane_lines(finding);
@@ -250,7 +251,9 @@ fn format_finding(index: usize, finding: &Finding) -> String {
             "| {sign} | {} | {} | {} | {} | {to} | {remark} |",
             escape(&drawn.label),
             drawn.process,
-            drawn.node.on().trim_start_matches(" on "),
+            Some(drawn.node)
+                .filter(|node| *node != NodeId::UNKNOWN)
+                .map_or_else(String::new, |node| node.to_string()),
             words::moment(drawn.invoked_ns),
         );
     }

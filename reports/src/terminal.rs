@@ -4,6 +4,7 @@
 //! that start with `report:`, `repeat:` and `bundle:` are stable too. Each is a single line, whatever text the system
 //! under test produced.
 
+use tribunal_history::finding::Excerpt;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property, PropertyClass, Report};
 
@@ -72,9 +73,9 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
     let names = crate::node_name_legend(report).filter(|_| verbosity == Verbosity::Normal);
     lines.extend(names.map(|names| format!("  nodes: {names}")));
     if let Some(finding) = report.findings.first().filter(|_| explains) {
-        if !headline.contains(&finding.sentence) {
+        if !headline.contains(finding.sentence.as_str()) {
             lines.push(String::new());
-            lines.extend(crate::finding_lines(finding));
+            lines.extend(finding.lines().into_iter().map(String::from));
         }
         lines.extend(
             crate::findings::quorum::lane_lines(finding)
@@ -82,11 +83,10 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
                 .map(|lane| format!("  {lane}")),
         );
 
-        let (context, excerpts) = crate::outage::split_context(finding);
-        lines.extend(crate::outage::is_outage(finding).then(|| context.to_owned()));
-        for (heading, text) in excerpts
-            .into_iter()
-            .filter(|(heading, _)| verbosity == Verbosity::Verbose || *heading != WARNINGS)
+        lines.extend(finding.is_outage().then(|| finding.context.to_string()));
+        let excerpts = finding.excerpts.iter();
+        for Excerpt { heading, text } in
+            excerpts.filter(|one| verbosity == Verbosity::Verbose || one.heading != WARNINGS)
         {
             lines.push(format!("{heading}:"));
             lines.extend(text.lines().take(EXCERPT_LINES_MAX).map(|line| format!("  | {line}")));

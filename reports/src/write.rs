@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use tribunal_history::event::{Completion, Invocation};
 use tribunal_history::file::{make_executable, replace, within};
+use tribunal_history::finding::stored::StoredReasons;
 use tribunal_history::{
     DrawnOperation, Ending, Event, Finding, Manifest, ProcessId, Record as _, RecordError, Report, Seq, Sequence, jsonl,
 };
@@ -78,7 +79,9 @@ pub fn write(
 /// Makes `report.html`, `junit.xml` and `summary.md` again from `report.json` and the history in the run directory
 /// `dir`, and returns their names.
 pub fn rebuild(dir: &Path, annotate: Annotate) -> Result<Vec<String>, RebuildError> {
-    let report = Report::load_within(dir, "report.json")?;
+    let mut report = Report::load_within(dir, "report.json")?;
+    StoredReasons::restore(&mut report.findings, dir);
+
     let inside = |name: &str| {
         let path = dir.join(name);
         within(dir, name).map_err(|source| jsonl::ReadError::Io { path, source })

@@ -209,7 +209,7 @@ fn page_labels_lie_flag_and_sensitivity_separately_from_verdict() {
 #[test]
 fn many_findings_and_long_texts_keep_the_page_bounded() {
     let (mut report, events) = support::failing();
-    report.findings[0].sentence = "long ".repeat(50_000);
+    report.findings[0].sentence = "long ".repeat(50_000).into();
     report.findings[0].operations[0].label = "x".repeat(1_000_000);
     report.findings = vec![report.findings[0].clone(); 100];
     let page = html(&report, &events);

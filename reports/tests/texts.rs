@@ -43,7 +43,7 @@ fn interrupted_run_reports_only_interruption() {
 #[test]
 fn failure_output_ends_with_finding_next_steps_and_verdict() {
     let (mut report, _) = support::failing();
-    report.findings[0].sentence = "first line\nsecond line\r\u{1b}[2J".to_owned();
+    report.findings[0].sentence = "first line\nsecond line\r\u{1b}[2J".into();
     report.verdict.headline = "stale read".to_owned();
     let text = closing_lines(
         &report,
@@ -105,7 +105,7 @@ fn passing_output_fits_one_screen_despite_many_properties() {
 #[test]
 fn finding_message_is_printed_once() {
     let (mut report, _) = support::failing();
-    let sentence = report.findings[0].sentence.clone();
+    let sentence = report.findings[0].sentence.to_string();
     report.properties[0].detail = sentence.clone();
     for headline in [sentence.clone(), "stale read".to_owned()] {
         report.verdict.headline = headline;
@@ -190,7 +190,7 @@ fn summary_is_bounded_and_notes_omissions() {
     let (mut report, _) = support::failing();
     report.findings = vec![report.findings[0].clone(); 60];
     for finding in &mut report.findings {
-        finding.sentence = "ä|".repeat(50_000);
+        finding.sentence = "ä|".repeat(50_000).into();
         finding.context = finding.sentence.clone();
     }
     report.properties = vec![report.properties[1].clone(); 5_000];

@@ -206,7 +206,7 @@ fn crash_finding_has_the_stack_trace() {
 
     let finding = &toy.run(1, " --fail-fast --liveness-bound 2s").findings[0];
     assert!(finding.sentence.contains("ZeroDivisionError"), "{finding:?}");
-    assert!(finding.context.contains("in guilty_function"), "{finding:?}");
+    assert!(finding.full_context().contains("in guilty_function"), "{finding:?}");
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn recovery_failure_shows_client_error_and_repeated_log_line() {
     toy.edit("server.py", "with lock:", stuck);
 
     // Log lines are stamped when Tribunal reads them, so the healthy period must outlast a scheduling delay.
-    let context = &toy.run(1, " --rate 20 --liveness-bound 5s").findings[0].context;
+    let context = toy.run(1, " --rate 20 --liveness-bound 5s").findings[0].full_context();
     assert!(
         context.contains("ERR stuck") && context.contains("cannot append"),
         "{context}"

@@ -73,6 +73,26 @@ fn probes_catch_bundled_defects_without_evidence() {
 }
 
 #[test]
+fn pass_states_the_promise_that_was_probed_and_counts_its_operations() {
+    let Some(dir) = store_with_disks("") else { return };
+    let report = run(&dir, 0, "quorum --nodes 3 --silence 1s");
+    let headline = &report.verdict.headline;
+    assert!(
+        headline.contains("writes are durable") && !headline.contains("not tested"),
+        "{headline}"
+    );
+
+    let latest = dir.path().join("runs/quorum/latest");
+    let part = Report::load(&latest.join("3-nodes/latest/report.json")).expect("the report of the run");
+    assert!(
+        part.operations.iter().any(|counts| counts.ok > 0),
+        "{:?}",
+        part.operations
+    );
+    assert_eq!(report.operations, part.operations);
+}
+
+#[test]
 fn only_the_declared_promise_is_checked() {
     let command = "quorum --silence 1s --system store.toml:bug=leader-counts-unsynced";
     let Some(dir) = store_with_disks("quorum = 'replicated'") else {

@@ -16,6 +16,7 @@ use tribunal_maelstrom::{Body, ErrorCode};
 
 use crate::client::{Failure, Response};
 use crate::recorder::Completion;
+use crate::stored::error_text;
 
 /// The effect that an operation may have on the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,18 +78,6 @@ pub(crate) fn definite_error_cause(code: ErrorCode, text: &str) -> Cause {
         code: class,
         text: error_text(code, text),
     }
-}
-
-/// Returns the form in which a history stores an error of Maelstrom's protocol. [`stored_error`] reads it.
-fn error_text(code: ErrorCode, message: &str) -> String {
-    format!("error {code}: {message}")
-}
-
-/// Returns the code and the message of an error of Maelstrom's protocol in a history.
-#[doc(hidden)]
-pub fn stored_error(cause: &Cause) -> Option<(ErrorCode, &str)> {
-    let (code, message) = cause.text.strip_prefix("error ")?.split_once(": ")?;
-    Some((ErrorCode(code.split(' ').next()?.parse().ok()?), message))
 }
 
 /// Evidence that an operation had no effect and never will.

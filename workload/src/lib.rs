@@ -47,6 +47,8 @@ mod rotation;
 mod rpc;
 mod session;
 #[doc(hidden)]
+pub mod stored;
+#[doc(hidden)]
 pub mod watch;
 mod worker;
 mod write_kind;

@@ -55,7 +55,7 @@ impl RunRecord {
         let listed = |failure: &TestFailure| {
             let finding = failure.finding.and_then(|index| test.report.findings.get(index));
             let property = finding.map_or(failure.id.property(), |finding| &finding.property);
-            let sentence = finding.map(|finding| finding.sentence.clone()).or_else(|| {
+            let sentence = finding.map(|finding| finding.full_sentence().to_string()).or_else(|| {
                 let violated = test
                     .properties
                     .iter()

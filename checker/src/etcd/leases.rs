@@ -18,12 +18,12 @@ use itertools::Itertools;
 use tribunal_history::operation::pair;
 use tribunal_history::text::{grouped, plural};
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Ending, Event, NodeState, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Ending, Event, NodeState, Operation, Outcome, Text, Value, text};
 
 use crate::consistency::Consistency;
 use crate::etcd::requests::parse::KvCall;
 use crate::etcd::requests::{History, RequestFormat};
-use crate::explanations::explain::{Anomaly, labelled, phrase_if_nonzero};
+use crate::explanations::explain::{Anomaly, describe_node, labelled, phrase_if_nonzero};
 use crate::spec::etcd_kv::RejectionReason;
 use crate::spec::{Fields, ParseOperation};
 use crate::synthetic::sensitivity::{Mutation, Sensitivity, windows};
@@ -109,7 +109,7 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
         counted.conclude_from_findings("clock", checked, anomalies.into_iter().map(finding).collect(), passed);
     if let Some(why) = untested.filter(|_| verdict.outcome != Outcome::Fail) {
         verdict.outcome = Outcome::Vacuous;
-        verdict.detail = format!("{why}, so leases were not tested");
+        verdict.detail = text!("{why}, so leases were not tested");
     }
     verdict.partitions = leases.len();
     verdict.limit_findings(options.findings_max);
@@ -209,7 +209,7 @@ fn find_anomalies(
             format!(" The same happened to {n}.", n = plural(n, "other lease"))
         });
         let (_, shown, sentence) = found.into_iter().min()?;
-        Some(Anomaly::new(class, shown, format!("{sentence}{more}")))
+        Some(Anomaly::new(class, shown, sentence + more))
     };
     let mut anomalies: Vec<Anomaly> = found.into_iter().filter_map(first).collect();
     // The replay gives the end of each key a revision of its own, so it needs one key per lease, as in the workload.
@@ -294,7 +294,7 @@ fn lease_timer_resets(events: &[Event]) -> Vec<u64> {
 }
 
 /// The time at which a violation was complete, the operations that show it, and a sentence.
-type LeaseViolation = (u64, Vec<usize>, String);
+type LeaseViolation = (u64, Vec<usize>, Text);
 
 impl<'a> Lease<'a> {
     /// Returns the operations on the lease that satisfy a condition, with their indexes.
@@ -350,10 +350,10 @@ impl<'a> Lease<'a> {
             .operations_where(|one| guaranteed_alive_until(one) > Some(end))
             .next()
             .filter(|_| !may_be_revoked)?;
-        let sentence = format!(
+        let sentence = text!(
             "{} had not expired when {} granted another lease with the same ID at {}.",
             self.name(),
-            grant.node,
+            describe_node(grant),
             moment(end)
         );
         Some((end, vec![given, index], sentence))
@@ -368,20 +368,20 @@ impl<'a> Lease<'a> {
             && granted < requested
         {
             let end = grant.completed_ns.unwrap_or_default();
-            let sentence = format!(
+            let sentence = text!(
                 "Lease {} was requested with a TTL of {requested} s, but {} granted only {granted} s at {}.",
                 self.id,
-                grant.node,
+                describe_node(grant),
                 moment(end)
             );
             return Some((end, vec![index], sentence));
         }
         let is_wrong = |one: &Operation| guaranteed_alive_until(one).is_some() && ttl_ns(one) != Some(self.ttl_ns);
         let (index, renewed) = self.operations_where(is_wrong).next().filter(|_| self.ttl_ns > 0)?;
-        let sentence = format!(
+        let sentence = text!(
             "{} was renewed through {} at {}, but the response reported a TTL of {} s.",
             self.name(),
-            renewed.node,
+            describe_node(renewed),
             moment(renewed.invoked_ns),
             ttl_ns(renewed).unwrap_or_default() / 1_000_000_000
         );
@@ -409,12 +409,12 @@ impl<'a> Lease<'a> {
                 } else {
                     "renewed"
                 };
-                let sentence = format!(
+                let sentence = text!(
                     "{} was {how} through {} at {}, but {} reported it as expired at {}, which is {:.1} s too early.",
                     self.name(),
-                    renewed.node,
+                    describe_node(renewed),
                     moment(renewed.invoked_ns),
-                    gone.node,
+                    describe_node(gone),
                     moment(end),
                     (until - end) as f64 / 1e9
                 );
@@ -439,12 +439,12 @@ impl<'a> Lease<'a> {
                 } else {
                     "still had it"
                 };
-                let sentence = format!(
+                let sentence = text!(
                     "{} was {how} through {} at {}, but {} {then} at {}.",
                     self.name(),
-                    said.node,
+                    describe_node(said),
                     moment(said.completed_ns.unwrap_or_default()),
-                    there.node,
+                    describe_node(there),
                     moment(end)
                 );
                 Some((end, vec![gone, index], sentence))
@@ -464,11 +464,11 @@ impl<'a> Lease<'a> {
                 let last = until.checked_sub(1).map_or(0, |last| began[last]).max(renewed);
                 let over = last.saturating_add(self.ttl_ns).saturating_add(ENDS_WITHIN_NS);
                 (there.invoked_ns > over).then(|| {
-                    let sentence = format!(
+                    let sentence = text!(
                         "{} was last renewed at {}, but {} still had it at {}, long after it should have expired.",
                         self.name(),
                         moment(renewed),
-                        there.node,
+                        describe_node(there),
                         moment(there.invoked_ns)
                     );
                     (there.invoked_ns, vec![index], sentence)

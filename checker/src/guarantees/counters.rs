@@ -12,13 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use itertools::Itertools as _;
 use tribunal_history::operation::pair;
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
+use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, text};
 
 use crate::consistency::Consistency;
 use crate::engines::entries::parse_erased_entries;
 use crate::engines::linearizability::initial;
 use crate::engines::online::first_illegal_entry;
-use crate::explanations::explain::{Anomaly, capitalize, describe_client, to_drawn_operation};
+use crate::explanations::explain::{Anomaly, describe_client, to_drawn_operation};
 use crate::guarantees::objects::{check_objects, check_paired_operations};
 use crate::spec::counter::{Op, Ret};
 use crate::spec::erased::{Partition, Reader, restore};
@@ -140,9 +140,9 @@ fn operations_on_short_keys(operations: &[Operation]) -> Vec<Operation> {
 fn first_unexplained_read(partition: &Partition<'_>, operations: &[Operation]) -> Option<Anomaly> {
     let id = first_illegal_entry(partition)?.id;
     let read = &operations[id];
-    let sentence = format!(
+    let sentence = text!(
         "{} read {} from the counter at {}, but no order of the increments explains this read and the earlier ones.",
-        capitalize(&describe_client(read)),
+        describe_client(read).capitalized(),
         read.output,
         moment(read.invoked_ns)
     );
@@ -327,14 +327,15 @@ fn out_of_bounds_anomaly(
         Some(earlier) => {
             let who = describe_client(earlier);
             let at = moment(earlier.completed_ns.unwrap_or_default());
-            let why = format!(
+            let why = text!(
                 "{who} had read {} at {at}, so with the increments since then it was at least {}",
-                earlier.output, floor.value
+                earlier.output,
+                floor.value
             );
             (AnomalyClass::StaleRead, why)
         }
         None if sum < floor.value => {
-            let why = format!(
+            let why = text!(
                 "the increments acknowledged before the read add up to at least {}",
                 floor.value
             );
@@ -354,17 +355,17 @@ fn out_of_bounds_anomaly(
             )
         }
         None => {
-            let why = format!("all increments sent by then add up to at most {most}");
+            let why = text!("all increments sent by then add up to at most {most}");
             (AnomalyClass::PhantomValue, why)
         }
     };
     let operation = &operations[read.id];
-    let who = capitalize(&describe_client(operation));
+    let who = describe_client(operation).capitalized();
     let at = moment(operation.invoked_ns);
     Anomaly::new(
         class,
         shown,
-        format!("{who} read {sum} from the counter at {at}, but {why}."),
+        text!("{who} read {sum} from the counter at {at}, but {why}."),
     )
     .with_confirmation(additions <= SHOWN_MAX)
 }

@@ -22,7 +22,8 @@ use tribunal_history::operation::pair;
 use tribunal_history::text::{grouped, plural};
 use tribunal_history::time::moment;
 use tribunal_history::{
-    AnomalyClass, Ending, Event, Finding, Operation, Outcome, Phase, Property, PropertyClass, Seq, Value,
+    AnomalyClass, Ending, Event, Finding, Operation, Outcome, Phase, Property, PropertyClass, Seq, Text, Value,
+    format_short, text,
 };
 
 use crate::explanations::explain::recovery::has_failed_to_recover;
@@ -231,7 +232,7 @@ fn find_lost_elements(operations: &[Operation], phases: RunPhases) -> Option<Los
                 } else {
                     key.to_string()
                 };
-                let sentence = format!(
+                let sentence = text!(
                     "The element {element} was added to {object} by {}, but no node returned it at the end of \
                      the run. This is a lost write.",
                     describe_acknowledgement(write)
@@ -375,12 +376,13 @@ fn find_lost_transactional_writes(operations: &[Operation], phases: RunPhases) -
     (!final_values.is_empty()).then_some(losses)
 }
 
-fn describe_lost_value(key: &str, written: &Value, write: &Operation, held: &Value) -> String {
+fn describe_lost_value(key: &str, written: &Value, write: &Operation, held: &Value) -> Text {
+    let key = Text::data(key);
     let held = match held {
-        Value::Null => "had no value".to_owned(),
-        value => format!("held the older value {value}"),
+        Value::Null => "had no value".into(),
+        value => text!("held the older value {value}"),
     };
-    format!(
+    text!(
         "The value {written} was written to {key} by {}, but at the end of the run {key} {held}, and no node \
          returned a newer one. This is a lost write.",
         describe_acknowledgement(write)
@@ -469,7 +471,7 @@ fn find_lost_transfers(operations: &[Operation], phases: RunPhases) -> Option<Lo
                 "A transfer was applied twice, or was applied although it failed",
             )
         };
-        let sentence = format!(
+        let sentence = text!(
             "The transfers should have changed the balance of {} {} by between {} and {}, but {} read a change \
              of {gain} at the end of the run, and no other node returned a correct balance. {cause}.",
             if group.len() == 1 { "account" } else { "accounts" },
@@ -545,9 +547,9 @@ fn parse_balances(read: &Operation) -> Option<BTreeMap<String, i128>> {
 }
 
 /// Names the client of a write and the time of its acknowledgement.
-fn describe_acknowledgement(write: &Operation) -> String {
+fn describe_acknowledgement(write: &Operation) -> Text {
     let time = moment(write.completed_ns.unwrap_or(write.invoked_ns));
-    format!("{} and acknowledged at {time}", describe_client(write))
+    text!("{} and acknowledged at {time}", describe_client(write))
 }
 
 /// Describes an operation, which may be a transaction.
@@ -560,8 +562,8 @@ fn operation_label(operation: &Operation) -> String {
         .iter()
         .filter_map(fields::split_step)
         .map(|(function, key, value)| match function {
-            "r" => format!("r {key} → {}", abbreviate_value(value)),
-            _ => format!("{function} {key} {value}"),
+            "r" => format_short!("r {key} → {}", abbreviate_value(value)),
+            _ => format_short!("{function} {key} {value}"),
         });
     steps.join(", ")
 }

@@ -6,7 +6,7 @@
 
 use tribunal_history::text::plural;
 use tribunal_history::{
-    Completion, Ending, Event, EventView, Invocation, NodeId, Outcome, ProcessId, Seq, Value, ValueView,
+    Completion, Ending, Event, EventView, Invocation, NodeId, Outcome, ProcessId, Seq, Value, ValueView, text,
 };
 
 use crate::consistency::Consistency;
@@ -164,7 +164,7 @@ impl LongRegisters {
         verdict.steps = budget.steps_used();
         verdict.engine = engines.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let verified = plural(partitions.len(), "linearization");
-        verdict.detail = format!("{}; {verified} verified by replay", verdict.describe_counts());
+        verdict.detail = text!("{}; {verified} verified by replay", verdict.describe_counts());
         Some(Confirmed {
             verdict,
             sample: sample(&partitions, &orders),

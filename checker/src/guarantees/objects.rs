@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use itertools::Itertools;
 use tribunal_history::operation::pair;
-use tribunal_history::text::{grouped, plural};
+use tribunal_history::text::{Part, grouped, plural};
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
+use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Text, text};
 
 use crate::consistency::Consistency::{self, Linearizable};
 use crate::engines::entries::{Entries, entries, parse_erased_entries};
@@ -86,7 +86,7 @@ pub(crate) fn verdict_with_findings(
         ..HistoryVerdict::from_counts(reader.name(), Linearizable, operations)
     };
     let mut errors: Vec<String> = Vec::new();
-    let mut open: Vec<String> = Vec::new();
+    let mut open: Vec<Text> = Vec::new();
     let mut illegal: Vec<&ObjectDecision> = Vec::new();
     for object in &checked.objects {
         match &object.decision {
@@ -225,35 +225,35 @@ impl ObjectDecision {
         limit: Option<Limit>,
         steps: u64,
         hard_spot: &HardSpot,
-    ) -> String {
-        let key = self.name();
+    ) -> Text {
+        let key = Text::data(self.name());
         let Some(limit) = limit else {
-            return format!("{key} was skipped because another key already has a violation");
+            return text!("{key} was skipped because another key already has a violation");
         };
-        let raise = limit.flag();
+        let raise = Text::of_part(Part::Limit(limit.field()), limit.flag().to_owned());
         if steps == 0 {
-            return format!("{key} was not checked: raise {raise}");
+            return text!("{key} was not checked: raise {raise}");
         }
         let index = hard_spot.blocked.map(|entry| {
             let operation = &operations[self.entries[entry as usize].id];
             let time = moment(operation.completed_ns.unwrap_or(operation.invoked_ns));
-            format!(
+            text!(
                 " (stuck at {time} on {}, with {} and {} indeterminate)",
                 reader.label(operation),
                 plural(hard_spot.open, "concurrent operation"),
                 grouped(hard_spot.in_doubt)
             )
         });
-        format!(
-            "{key} is undecided after {steps}{}: raise {raise}",
-            index.unwrap_or_default(),
-            steps = plural(steps, "step")
+        text!(
+            "{key} is undecided after {}{}: raise {raise}",
+            plural(steps, "step"),
+            index.unwrap_or_default()
         )
     }
 }
 
 /// Sets the outcome and the detail. A violation outweighs an error of the checker, which outweighs everything else.
-fn set_outcome_and_detail(verdict: &mut HistoryVerdict, illegal: usize, open: &[String], errors: &[String]) {
+fn set_outcome_and_detail(verdict: &mut HistoryVerdict, illegal: usize, open: &[Text], errors: &[String]) {
     let verified = verdict.certificates_verified;
     let violated = match (illegal, verdict.partitions) {
         (_, 1) => "the history is not linearizable".to_owned(),
@@ -270,7 +270,7 @@ fn set_outcome_and_detail(verdict: &mut HistoryVerdict, illegal: usize, open: &[
         let unlisted = illegal - listed.clone().count();
         let by_class = listed.chunk_by(|finding| finding.class);
         let named = by_class.into_iter().map(|(class, findings)| {
-            let keys = findings.filter_map(key).join(", ");
+            let keys = findings.filter_map(key).map(Text::data).join(", ");
             match class {
                 AnomalyClass::NotLinearizable => keys,
                 class if keys.is_empty() => class.title().to_owned(),
@@ -290,7 +290,7 @@ fn set_outcome_and_detail(verdict: &mut HistoryVerdict, illegal: usize, open: &[
     } else if !open.is_empty() {
         const SHOWN: usize = 3;
         let more = phrase_if_nonzero(open.len().saturating_sub(SHOWN), |n| format!("; and {n} more"));
-        verdict.set_outcome(Outcome::Unknown, &(open.iter().take(SHOWN).join("; ") + &more));
+        verdict.set_outcome(Outcome::Unknown, &(Text::join(open.iter().take(SHOWN), "; ") + more));
     } else if verdict.reads == 0 {
         verdict.set_outcome(Outcome::Vacuous, NOTHING_OBSERVED);
     } else {

@@ -151,7 +151,7 @@ pub(super) fn truncate_start(text: String) -> String {
     let text = Value::Text(text);
     match (abbreviate_value(&text), text) {
         (short, Value::Text(text)) if !short.starts_with('…') => text,
-        (short, _) => short,
+        (short, _) => short.into(),
     }
 }
 

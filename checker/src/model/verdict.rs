@@ -6,7 +6,8 @@ use std::fmt;
 use std::time::Duration;
 
 use tribunal_history::finding::Linearized;
-use tribunal_history::{AnomalyClass, Finding, Outcome};
+use tribunal_history::text::Part;
+use tribunal_history::{AnomalyClass, Finding, Outcome, Text, text};
 
 use super::adapter::{ModelReader, truncate_start};
 use super::decide::decide_partitions;
@@ -94,7 +95,7 @@ fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: 
         finding.sentence += &hint;
     }
     if result.outcome == Outcome::Vacuous {
-        result.detail = format!(
+        result.detail = text!(
             "no operation succeeded, so there is nothing to check; {}",
             result.describe_counts()
         );
@@ -207,10 +208,10 @@ impl Verdict {
     }
 
     /// Returns the verdict's detail, with the limits named as fields of [`Options`] instead of as flags.
-    pub(super) fn detail(&self) -> String {
-        let limits = [("time", "time"), ("steps", "steps"), ("memory", "memory_bytes")];
-        limits.iter().fold(self.result.detail.clone(), |detail, (flag, field)| {
-            detail.replace(&format!("raise --check-{flag}"), &format!("raise `Options::{field}`"))
+    pub(super) fn detail(&self) -> Text {
+        self.result.detail.renamed(|part| match part {
+            Part::Limit(field) => Some(format!("`Options::{field}`")),
+            _ => None,
         })
     }
 }

@@ -328,7 +328,7 @@ fn violation_to_finding(
     let in_force = leader.and_then(Member::configuration).cloned();
     let configuration = broken.configuration.or(in_force);
     Finding {
-        context: describe_leader(view, logs),
+        context: describe_leader(view, logs).into(),
         time_ns,
         picture: Some(cluster_state::capture_cluster_state(
             view,

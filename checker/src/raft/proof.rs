@@ -18,7 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use itertools::Itertools as _;
 use tribunal_history::evidence::{Configuration, Position, Stamped};
 use tribunal_history::picture::{Holding, MemberPicture, Picture};
-use tribunal_history::{AnomalyClass, Evidence, Finding, Incarnation, LogIndex, MemberId, NodeId, Revision, Term};
+use tribunal_history::{
+    AnomalyClass, Evidence, Finding, Incarnation, LogIndex, MemberId, NodeId, Revision, Term, text,
+};
 
 use super::DurableLog;
 use super::acknowledged::write_seen_by_node;
@@ -307,7 +309,7 @@ fn unproved_write_finding(
     });
     let missing = if is_held { "committed" } else { "durable on a majority" };
     let sentence =
-        format!("{node} acknowledged operation {operation} (entry {index} of term {term}) before it was {missing}");
+        text!("{node} acknowledged operation {operation} (entry {index} of term {term}) before it was {missing}");
     Finding {
         operations: vec![write_seen_by_node(node, revision, at)],
         picture: Some(Picture {

@@ -30,7 +30,7 @@
 
 use std::sync::Arc;
 
-use tribunal_history::{Ending, Operation, Value, ValueView};
+use tribunal_history::{Ending, Operation, Value, ValueView, format_short};
 
 use super::fields::operation_key;
 use super::words::{Request, Response, Words, Wrong};
@@ -195,37 +195,37 @@ impl Recorded for CasRegister {
         let field = |name: &str| operation.input.get(name).cloned().unwrap_or_default();
         let key = match operation_key(operation) {
             "" => String::new(),
-            key => format!(" {}", super::fields::key_in_label(key)),
+            key => format_short!(" {}", super::fields::key_in_label(key)),
         };
         let done = operation.ending == Ending::Ok;
         match operation.function.as_str() {
-            read @ ("read" | "get") if done => format!("{read}{key} → {}", operation.output),
-            write @ ("write" | "put") if key.is_empty() => format!("{write} {}", field("value")),
-            write @ ("write" | "put") => format!("{write}{key} = {}", field("value")),
+            read @ ("read" | "get") if done => format_short!("{read}{key} → {}", operation.output),
+            write @ ("write" | "put") if key.is_empty() => format_short!("{write} {}", field("value")),
+            write @ ("write" | "put") => format_short!("{write}{key} = {}", field("value")),
             "cas" => {
-                let request = format!("cas{key} {} → {}", field("expect"), field("value"));
+                let request = format_short!("cas{key} {} → {}", field("expect"), field("value"));
                 match (operation.output.get("swapped"), operation.output.get("actual")) {
-                    (Some(Value::Bool(false)), Some(actual)) => format!("{request}, rejected (found {actual})"),
-                    (Some(Value::Bool(false)), None) => format!("{request}, rejected"),
+                    (Some(Value::Bool(false)), Some(actual)) => format_short!("{request}, rejected (found {actual})"),
+                    (Some(Value::Bool(false)), None) => format_short!("{request}, rejected"),
                     _ => request,
                 }
             }
-            other => format!("{other}{key}"),
+            other => format_short!("{other}{key}"),
         }
     }
 
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {
         let key = op.key.as_deref();
-        let name = key.map_or_else(|| "the register".to_owned(), super::fields::key_in_sentence);
+        let name = key.map_or_else(|| "the register".into(), super::fields::key_in_sentence);
         let now = &self.0;
         match (&op.action, ret) {
             (Action::Read, Ret::Value(value)) | (Action::Cas { .. }, Ret::Differs(Some(value))) if value != now => {
-                Some(format!("the value of {name} was {now}, not {value}"))
+                Some(format_short!("the value of {name} was {now}, not {value}"))
             }
-            (Action::Cas { expect, .. }, Ret::Differs(_)) if expect == now => Some(format!(
+            (Action::Cas { expect, .. }, Ret::Differs(_)) if expect == now => Some(format_short!(
                 "the compare-and-set was rejected, although the value of {name} was {now} as expected"
             )),
-            (Action::Cas { expect, .. }, Ret::Swapped) if expect != now => Some(format!(
+            (Action::Cas { expect, .. }, Ret::Swapped) if expect != now => Some(format_short!(
                 "the compare-and-set succeeded, although the value of {name} was {now}, not {expect}"
             )),
             _ => None,

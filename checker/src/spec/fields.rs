@@ -1,8 +1,7 @@
 //! Parses the fields of a recorded operation, with errors that say what was expected.
 
-use itertools::Itertools;
 use tribunal_history::text::grouped;
-use tribunal_history::{Ending, Operation, Seq, Value};
+use tribunal_history::{Ending, Operation, Seq, Text, Value, format_short, text};
 
 use super::words::Wrong;
 use super::{ParseOperation, Recorded};
@@ -112,7 +111,7 @@ pub(crate) fn describe_with_result(operation: &Operation) -> String {
     let value = operation.input.get("value").filter(|value| !value.is_null());
     let names = [
         key_in_label(operation_key(operation)),
-        value.map_or_else(String::new, Value::to_string),
+        value.map_or_else(String::new, |value| format_short!("{value}")),
     ];
     for name in names.iter().filter(|name| !name.is_empty()) {
         label.push_str(&format!(" {name}"));
@@ -124,10 +123,10 @@ pub(crate) fn describe_with_result(operation: &Operation) -> String {
 }
 
 /// Names a key in a sentence. A numeric key is called `key 10`, so that it cannot be mistaken for a value.
-pub(crate) fn key_in_sentence(key: &str) -> String {
+pub(crate) fn key_in_sentence(key: &str) -> Text {
     match key.parse::<i64>() {
-        Ok(_) => format!("key {key}"),
-        Err(_) => key.to_owned(),
+        Ok(_) => text!("key {}", Text::data(key)),
+        Err(_) => Text::data(key),
     }
 }
 
@@ -135,7 +134,7 @@ pub(crate) fn key_in_sentence(key: &str) -> String {
 pub(crate) fn key_in_label(key: &str) -> String {
     match key.parse::<i64>() {
         Ok(_) => format!("k[{key}]"),
-        Err(_) => key.to_owned(),
+        Err(_) => Text::data(key).into(),
     }
 }
 
@@ -144,11 +143,11 @@ const SHOWN_MAX: [usize; 2] = [12, 60];
 
 /// Shortens a value for people: a long list to its first and last elements, a long string to its end, where append-only
 /// strings differ.
-pub(crate) fn abbreviate_value(value: &Value) -> String {
+pub(crate) fn abbreviate_value(value: &Value) -> Text {
     let [elements, letters] = SHOWN_MAX;
-    match value {
+    Text::quote(match value {
         Value::List(list) | Value::Set(list) if list.len() > elements => {
-            let some = |part: &[Value]| part.iter().join(" ");
+            let some = |part: &[Value]| Text::join(part, " ");
             let first = &list[..elements / 2];
             let last = &list[list.len() - elements / 2..];
             format!("[{} … {}] ({} elements)", some(first), some(last), grouped(list.len()))
@@ -157,8 +156,8 @@ pub(crate) fn abbreviate_value(value: &Value) -> String {
             Some((begin, _)) => format!("…{}", &text[begin..]),
             None => value.to_string(),
         },
-        other => other.to_string(),
-    }
+        other => format_short!("{other}"),
+    })
 }
 
 /// Formats a value as the name of an object, with strings in quotes, so that `1` and `"1"` differ.

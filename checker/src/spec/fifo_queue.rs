@@ -17,7 +17,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use tribunal_history::{Operation, Value};
+use tribunal_history::{Operation, Value, format_short};
 
 use super::{Class, Fields, ParseOperation, Passage, Recorded, Spec};
 
@@ -134,9 +134,9 @@ impl Recorded for FifoQueue {
             return None;
         };
         match (self.0.front(), out) {
-            (None, Some(out)) => Some(format!("the queue was empty, so it could not return {out}")),
-            (Some(next), None) => Some(format!("the queue was not empty; its next value was {next}")),
-            (Some(next), Some(out)) if next != out => Some(format!("the next value was {next}, not {out}")),
+            (None, Some(out)) => Some(format_short!("the queue was empty, so it could not return {out}")),
+            (Some(next), None) => Some(format_short!("the queue was not empty; its next value was {next}")),
+            (Some(next), Some(out)) if next != out => Some(format_short!("the next value was {next}, not {out}")),
             _ => None,
         }
     }

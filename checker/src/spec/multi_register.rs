@@ -21,7 +21,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tribunal_history::{Operation, Value};
+use tribunal_history::{Operation, Value, format_short};
 
 use super::fields::{as_list, split_step};
 use super::{Class, Fields, ParseOperation, Recorded, Spec};
@@ -157,7 +157,7 @@ impl Recorded for MultiRegister {
                 None => now.0.get(&part.key)?,
             };
             let seen = seen.as_ref().filter(|seen| *seen != held)?;
-            Some(format!("the value of {} was {held}, not {seen}", part.key))
+            Some(format_short!("the value of {} was {held}, not {seen}", part.key))
         })
     }
 }

@@ -25,7 +25,7 @@
 
 use std::sync::Arc;
 
-use tribunal_history::{Ending, Operation, Value, ValueView};
+use tribunal_history::{Ending, Operation, Text, Value, ValueView, format_short};
 
 use super::fields::operation_key;
 use super::words::{Request, Response, Words, Wrong};
@@ -222,23 +222,23 @@ impl Recorded for Register {
 
     fn label(operation: &Operation) -> String {
         let field = |name: &str| operation.input.get(name).cloned().unwrap_or_default();
-        let key = operation_key(operation);
+        let key = Text::data(operation_key(operation));
         let value = field("value");
         let done = operation.ending == Ending::Ok;
         match operation.function.as_str() {
-            read @ ("read" | "get") if done => format!("{read} {key} → {}", operation.output),
-            write @ ("write" | "put") => format!("{write} {key} = {value}"),
+            read @ ("read" | "get") if done => format_short!("{read} {key} → {}", operation.output),
+            write @ ("write" | "put") => format_short!("{write} {key} = {value}"),
             "cas" => {
                 let expect = field("expect");
                 match operation.output.get("actual").filter(|_| done) {
-                    Some(actual) => format!("cas {key} {expect} → {value}, rejected (found {actual})"),
-                    None => format!("cas {key} {expect} → {value}"),
+                    Some(actual) => format_short!("cas {key} {expect} → {value}, rejected (found {actual})"),
+                    None => format_short!("cas {key} {expect} → {value}"),
                 }
             }
             "delete" if done && operation.output.get("deleted").and_then(Value::as_bool) == Some(false) => {
-                format!("delete {key}, not found")
+                format_short!("delete {key}, not found")
             }
-            other => format!("{other} {key}"),
+            other => format_short!("{other} {key}"),
         }
     }
 
@@ -247,18 +247,18 @@ impl Recorded for Register {
         let now = &self.0;
         match (&op.action, ret) {
             (Action::Read, Ret::Value(value)) | (Action::Cas { .. }, Ret::Differs(value)) if value != now => {
-                Some(format!("the value of {key} was {now}, not {value}"))
+                Some(format_short!("the value of {key} was {now}, not {value}"))
             }
-            (Action::Cas { expect, .. }, Ret::Differs(_)) if expect == now => Some(format!(
+            (Action::Cas { expect, .. }, Ret::Differs(_)) if expect == now => Some(format_short!(
                 "the compare-and-set was rejected, although the value of {key} was {now} as expected"
             )),
-            (Action::Cas { expect, .. }, Ret::Swapped) if expect != now => Some(format!(
+            (Action::Cas { expect, .. }, Ret::Swapped) if expect != now => Some(format_short!(
                 "the compare-and-set succeeded, although the value of {key} was {now}, not {expect}"
             )),
-            (Action::Delete, Ret::Deleted(true)) if now.is_null() => Some(format!(
+            (Action::Delete, Ret::Deleted(true)) if now.is_null() => Some(format_short!(
                 "the delete reported a deleted key, although the value of {key} was {now}"
             )),
-            (Action::Delete, Ret::Deleted(false)) if !now.is_null() => Some(format!(
+            (Action::Delete, Ret::Deleted(false)) if !now.is_null() => Some(format_short!(
                 "the delete found nothing, although the value of {key} was {now}"
             )),
             _ => None,

@@ -16,7 +16,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tribunal_history::{Operation, Value};
+use tribunal_history::{Operation, Value, format_short};
 
 use super::{Class, Fields, ParseOperation, Recorded, Spec};
 
@@ -159,9 +159,9 @@ impl Recorded for Set {
             return None;
         };
         if let Some(missing) = self.0.difference(seen).next() {
-            return Some(format!("the result is missing {missing}"));
+            return Some(format_short!("the result is missing {missing}"));
         }
         let extra = seen.difference(&self.0).next()?;
-        Some(format!("the result contains {extra}, which was not in the set"))
+        Some(format_short!("the result contains {extra}, which was not in the set"))
     }
 }

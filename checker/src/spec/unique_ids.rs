@@ -17,7 +17,7 @@
 
 use std::sync::Arc;
 
-use tribunal_history::{Operation, Value};
+use tribunal_history::{Operation, Value, format_short};
 
 use super::fields::format_object_name;
 use super::{Class, Fields, ParseOperation, Recorded, Spec};
@@ -96,6 +96,6 @@ impl Recorded for UniqueIds {
 
     fn refusal(&self, op: &Op, _: &Ret) -> Option<String> {
         let id = op.0.as_deref().filter(|_| self.is_given)?;
-        Some(format!("the ID {id} had already been issued"))
+        Some(format_short!("the ID {id} had already been issued"))
     }
 }

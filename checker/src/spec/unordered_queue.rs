@@ -20,7 +20,7 @@
 
 use std::sync::Arc;
 
-use tribunal_history::{Operation, Value};
+use tribunal_history::{Operation, Value, format_short};
 
 use super::fields::format_object_name;
 use super::{Class, Fields, ParseOperation, Recorded, Spec};
@@ -128,6 +128,6 @@ impl Recorded for UnorderedQueue {
 
     fn refusal(&self, op: &Op, _: &Ret) -> Option<String> {
         let value = op.value.as_deref().filter(|_| !op.goes_in && self.copies == 0)?;
-        Some(format!("the queue did not contain {value}"))
+        Some(format_short!("the queue did not contain {value}"))
     }
 }

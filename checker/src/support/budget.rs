@@ -39,6 +39,15 @@ impl Limit {
             Self::Memory => "--check-memory",
         }
     }
+
+    /// Returns the field of the options that raises the limit.
+    pub(crate) fn field(self) -> &'static str {
+        match self {
+            Self::Steps => "steps",
+            Self::Time => "time",
+            Self::Memory => "memory_bytes",
+        }
+    }
 }
 
 impl Budget {

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use anyhow::bail;
 use itertools::Itertools as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
-use tribunal_history::NodeId;
+use tribunal_history::{NodeId, text};
 use tribunal_world_process::log_tail;
 
 use super::SearchWorker;
@@ -122,7 +122,7 @@ impl SearchWorker<'_> {
             lock(&self.shared.results).totals.unprovoked_exit = Some((
                 Observations {
                     started: true,
-                    unexpected_exits: vec![format!("without any fault, {}", exit.describe())],
+                    unexpected_exits: vec![text!("without any fault, {}", exit.describe())],
                     ..Observations::default()
                 },
                 Vec::from_iter(exit.exit.map(|exit| *exit)),

@@ -9,7 +9,7 @@
 //! would overlap are put in different rows. If that takes them far from their bars, the axis gives up its scale and
 //! spaces the events evenly.
 
-use tribunal_history::reason::{Dependency, WatchViolation};
+use tribunal_history::finding::Evidence;
 use tribunal_history::report::{FaultSummary, LeaderSpan};
 use tribunal_history::time::is_time;
 use tribunal_history::{DrawnOperation, Ending, Finding, NodeId, ProcessId};
@@ -104,7 +104,7 @@ pub fn inline_within(name: &str, finding: &Finding, run: (&[FaultSummary], &[Lea
 }
 
 fn accessible_label(finding: &Finding) -> String {
-    words::clip(&finding.sentence, 1_000)
+    words::clip(&finding.full_sentence(), 1_000)
 }
 
 /// The lane of a client.
@@ -295,7 +295,7 @@ impl<'a> TimelineDrawing<'a> {
             .iter()
             .find(|blocked| blocked.operation == index)
             .map(|blocked| blocked.why.as_str())
-            .filter(|why| Dependency::parse(why).is_none() && WatchViolation::parse(why).is_none())
+            .filter(|_| !matches!(self.finding.evidence, Evidence::Cycle(_) | Evidence::Watch(..)))
     }
 
     /// Returns the position at which a span starts: the left edge if it began before the first operation.

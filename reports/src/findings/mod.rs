@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use minijinja::{Value as TemplateValue, context};
-use tribunal_history::reason::Reasons;
+use tribunal_history::finding::Excerpt;
 use tribunal_history::{Event, Finding, Picture, Report, Seq, Sequence};
 
 use crate::svg::{messages, sequence, timeline};
@@ -39,7 +39,7 @@ mod watch;
 
 pub use disk::{FILE_OPERATIONS_FILE, FileOperationMark, FileOperationRow};
 pub use lanes::{LaneNode, LaneStep, NodeLanes, ProcessState, StepKind};
-pub use prose::finding_lines;
+
 pub use states::{TraceNode, TraceState, TraceStates};
 
 /// The style sheet of the findings, for the page that contains them.
@@ -60,8 +60,6 @@ pub(crate) struct FindingSources<'a> {
     pub trace: Option<&'a Sequence>,
     /// The run directory, which has the messages of a Maelstrom test.
     pub dir: Option<&'a Path>,
-    /// The stored reasons. The directories of earlier releases have none.
-    pub reasons: Option<&'a Reasons>,
 }
 
 /// A finding, ready for the page.
@@ -84,17 +82,16 @@ pub(crate) struct RenderedFinding {
 pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: FindingSources<'_>) -> RenderedFinding {
     let finding = &report.findings[index];
     let name = format!("drawing-{}", index + 1);
-    let reasons = extras.reasons.cloned().unwrap_or_else(|| Reasons::of(finding));
-    let edges = cycle::edges(finding, &reasons);
+    let edges = || finding.cycle().iter().map(|one| &one.edge);
     let is_drawn = index < DRAWN_MAX;
     let figure = is_drawn.then(|| match extras.trace {
         Some(trace) => Some(Figure {
             html: draw_wide_and_narrow(&name, |name, width| sequence::inline_svg(name, trace, width)),
             caption: "The shortest sequence of steps that leads to the violation. Green marks a leader.".to_owned(),
         }),
-        None => cycle::draw(&name, finding, &edges)
+        None => cycle::draw(&name, finding)
             .or_else(|| quorum::draw(&name, finding))
-            .or_else(|| watch::draw(&name, finding, &reasons))
+            .or_else(|| watch::draw(&name, finding))
             .or_else(|| set::draw(&name, finding, report, events))
             .or_else(|| lock::draw(&name, finding, report, events)),
     });
@@ -111,26 +108,25 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
         .dir
         .filter(|_| is_drawn)
         .and_then(|dir| lanes::view(dir, index + 1));
-    let excerpts = crate::outage::split_context(finding).1;
-    let (story, mut excerpts): (Vec<_>, Vec<_>) = excerpts
-        .into_iter()
-        .partition(|(heading, _)| *heading == NodeLanes::STORY);
-    excerpts.retain(|(heading, _)| lanes.is_none() || *heading != NodeLanes::STEPS);
+
+    let (story, mut excerpts): (Vec<_>, Vec<_>) =
+        finding.excerpts.iter().partition(|one| one.heading == NodeLanes::STORY);
+    excerpts.retain(|one| lanes.is_none() || one.heading != NodeLanes::STEPS);
     let data = context! {
-        story => TemplateValue::from_iter(story.iter().flat_map(|(_, text)| text.lines()).map(sanitize_text)),
+        story => TemplateValue::from_iter(story.iter().flat_map(|one| one.text.lines()).map(sanitize_text)),
         lanes => lanes.map(|lanes| context! { stepper => lanes.stepper, picture => lanes.picture }),
         states => states.and_then(|(dir, trace)| states::trace_states(dir, index + 1, trace)),
-        sentence => TemplateValue::from_iter(prose::split_sentence_at_labels(finding).into_iter().map(sanitize_text)),
+        sentence => TemplateValue::from_iter(finding.sentence.split_at_labels().into_iter().map(sanitize_text)),
         context => extras.trace.is_none().then(|| sanitize_text(&prose::describe_faults_and_leaders(finding, report))),
         excerpts => TemplateValue::from_iter(excerpts.into_iter().map(excerpt_view)),
         figure => figure.flatten().map(|figure| context! {
             html => TemplateValue::from_safe_string(figure.html),
             caption => sanitize_text(&figure.caption),
         }),
-        edges => TemplateValue::from_iter(edges.iter().take(cycle::EDGES_MAX).map(|(_, edge)| context! {
+        edges => TemplateValue::from_iter(edges().take(cycle::EDGES_MAX).map(|edge| context! {
             from => edge.from,
             to => edge.to,
-            kind => sanitize_text(&cycle::edge_label(edge)),
+            kind => sanitize_text(&edge.label()),
             evidence => sanitize_text(&edge.evidence),
         })),
         operations => operations.map(TemplateValue::from_safe_string),
@@ -142,7 +138,7 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
         footnote => extras.trace.is_none().then(|| sanitize_text(&prose::footnote(finding))),
     };
     let culprits = finding.culprits().into_iter().map(|index| &finding.operations[index]);
-    let keys = edges.iter().filter_map(|(_, edge)| edge.key.clone());
+    let keys = edges().filter_map(|edge| edge.key.clone());
     RenderedFinding {
         title: sanitize_text(&prose::title(finding)),
         summary: sanitize_text(&prose::summary(finding)),
@@ -153,7 +149,7 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
     }
 }
 
-fn excerpt_view((heading, text): (&str, &str)) -> TemplateValue {
+fn excerpt_view(Excerpt { heading, text }: &Excerpt) -> TemplateValue {
     context! { heading => sanitize_text(heading), text => Vec::from_iter(text.lines().map(sanitize_text)).join("\n") }
 }
 

@@ -1,6 +1,5 @@
 //! The sentences around the picture of a finding.
 
-use tribunal_history::reason::Reasons;
 use tribunal_history::text::{grouped, plural};
 use tribunal_history::time::is_time;
 use tribunal_history::{AnomalyClass, DrawnOperation, Ending, Finding, NodeId, Report};
@@ -10,44 +9,13 @@ use crate::words;
 /// Maximum length of the line of a folded finding, in characters.
 const SUMMARY_CHARS_MAX: usize = 110;
 
-/// Returns the sentence of a finding as lines: one, or for a dependency cycle one more for each edge.
-pub fn finding_lines(finding: &Finding) -> Vec<String> {
-    let edges = Reasons::of(finding).cycle.into_iter().map(|(_, edge)| edge.to_string());
-    let edges = edges.filter(|_| opening_sentence(finding).len() < finding.sentence.len());
-    [opening_sentence(finding).to_owned()]
-        .into_iter()
-        .chain(edges)
-        .collect()
-}
-
-/// Returns the sentence without the edges of a cycle, which are listed separately.
-pub(super) fn opening_sentence(finding: &Finding) -> &str {
-    let edges = finding.sentence.find(" T1 must precede T");
-    let edges = edges.filter(|_| !Reasons::of(finding).cycle.is_empty());
-    &finding.sentence[..edges.unwrap_or(finding.sentence.len())]
-}
-
-/// Splits the sentence at the backticks around the labels of operations. Every second part is a label.
-pub(super) fn split_sentence_at_labels(finding: &Finding) -> Vec<&str> {
-    let lead = opening_sentence(finding);
-    let is_quoted = |one: &DrawnOperation| !one.label.contains('`') && lead.contains(&format!("`{}`", one.label));
-    // Other backticks belong to keys or values, and must stay visible.
-    match lead.matches('`').count() == 2 && finding.operations.iter().any(is_quoted) {
-        true => lead.split('`').collect(),
-        false => vec![lead],
-    }
-}
-
 /// Classes whose names do not say what happened, so that the first sentence is their title.
 const UNNAMED: [AnomalyClass; 2] = [AnomalyClass::BrokenPromise, AnomalyClass::WrongAnswer];
 
 /// Returns a few words for a finding: `lost update on key k3`.
 pub(super) fn title(finding: &Finding) -> String {
     match (finding.class, &finding.key) {
-        (class, _) if UNNAMED.contains(&class) => {
-            let first = finding.sentence.split(". ").next().unwrap_or_default();
-            words::clip(first.trim_end_matches('.'), SUMMARY_CHARS_MAX)
-        }
+        (class, _) if UNNAMED.contains(&class) => words::clip(finding.sentence.first_sentence(), SUMMARY_CHARS_MAX),
         (_, Some(key)) => format!(
             "{} on key {}",
             tribunal_history::phantom::title(finding),
@@ -82,7 +50,7 @@ pub(super) fn describe_faults_and_leaders(finding: &Finding, report: &Report) ->
     let culprits = finding.culprits();
     let term = |operation: &DrawnOperation| operation.term.map(|term| term.0).filter(|term| *term > 0);
     let Some(culprit) = culprits.first().map(|index| &finding.operations[*index]) else {
-        return crate::outage::split_context(finding).0.to_owned();
+        return finding.context.to_string();
     };
     let in_term = |operation: &DrawnOperation| {
         let term = term(operation).filter(|_| operation.node != NodeId::UNKNOWN)?;
@@ -111,9 +79,7 @@ pub(super) fn describe_faults_and_leaders(finding: &Finding, report: &Report) ->
         (None, Some(served)) if term(culprit).is_some_and(is_newer) => format!(" {served}, which was already over."),
         _ => String::new(),
     };
-    format!("{}{responses}", crate::outage::split_context(finding).0)
-        .trim_start()
-        .to_owned()
+    format!("{}{responses}", finding.context).trim_start().to_owned()
 }
 
 /// Explains the marks in the timeline of the operations.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use tribunal_history::reason::Reasons;
+use tribunal_history::finding::Evidence;
 use tribunal_history::text::{grouped, plural};
 use tribunal_history::{AnomalyClass, DrawnOperation, Finding, Value};
 
@@ -50,8 +50,10 @@ impl ResponseRow<'_> {
     }
 }
 
-pub(super) fn draw(name: &str, finding: &Finding, reasons: &Reasons) -> Option<Figure> {
-    let (index, violation) = reasons.watch.as_ref()?;
+pub(super) fn draw(name: &str, finding: &Finding) -> Option<Figure> {
+    let Evidence::Watch(index, violation) = &finding.evidence else {
+        return None;
+    };
     let stream = finding.operations.get(*index)?;
     let (start, responses) = parse_watch_responses(stream, violation.watch)?;
     let rows = rows_around_revision(responses, violation.revision, finding.class);

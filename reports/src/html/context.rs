@@ -4,9 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use tribunal_history::Record as _;
 use tribunal_history::operation::{PairError, pair};
-use tribunal_history::reason::StoredReasons;
 use tribunal_history::time::is_time;
 use tribunal_history::{DrawnOperation, Event, Finding, Operation, Report, Sequence, Value, file};
 
@@ -90,12 +88,9 @@ impl<'a> RunData<'a> {
             origin: dir.and_then(read_start_timestamp),
             is_in_campaign: dir.is_some_and(|dir| dir.join("../../../campaign.json").is_file()),
         };
-        let stored = dir.and_then(|dir| StoredReasons::load_within(dir, StoredReasons::FILE).ok());
-        let stored = stored.filter(|stored| stored.findings.len() == report.findings.len());
         for (index, finding) in report.findings.iter().enumerate().take(FINDINGS_MAX) {
-            let reasons = stored.as_ref().map(|stored| &stored.findings[index]);
             let trace = traces.get(index).and_then(Option::as_ref);
-            let rendered = findings::render(report, events, index, FindingSources { trace, dir, reasons });
+            let rendered = findings::render(report, events, index, FindingSources { trace, dir });
             run.findings.push(run.finding_context(finding, rendered));
         }
         if let Some(dir) = dir {

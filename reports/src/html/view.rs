@@ -263,6 +263,8 @@ fn timeline_omission_notes(run: &RunData<'_>, shown: usize) -> Vec<String> {
         Some(error) => Some(format!(
             "No operations are shown, because the history is inconsistent: {error}."
         )),
+        // A quorum test only adds up the operations of its runs, which have their own pages.
+        None if shown == 0 && report.run.clients == 0 => None,
         None if shown == 0 && all > 0 && report.files.iter().any(|file| file.starts_with("history.")) => Some(
             "This history was too long to keep in memory. To add its operations to the timeline, run \
              `tribunal report .` in the directory of this report."

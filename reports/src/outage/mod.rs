@@ -1,18 +1,18 @@
 //! Findings for a node that crashed, and for a cluster that did not recover.
 //!
 //! No operation has a wrong result in such a failure, so its evidence is elsewhere: in the fault before it, the errors
-//! of the clients, and the logs. The context of the finding has a sentence, and then excerpts of the logs. Each excerpt
-//! follows an empty line, and starts with its heading.
+//! of the clients, and the logs.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
 use tribunal_history::crash::{NodeExit, stack_trace};
+use tribunal_history::finding::Evidence;
 use tribunal_history::operation::pair;
 use tribunal_history::report::FaultSummary;
 use tribunal_history::{
-    AnomalyClass, Ending, Event, Finding, NodeEvent, NodeId, NodeState, Operation, Phase, Property, log,
+    AnomalyClass, Ending, Event, Finding, NodeEvent, NodeId, NodeState, Operation, Phase, Text, log, text,
 };
 
 use crate::html::log_text::{Level, ShortLine};
@@ -47,11 +47,6 @@ const RECURRING_SHOWN: usize = 6;
 /// Maximum length of a quoted line or error, in characters.
 const QUOTE_CHARS_MAX: usize = 300;
 
-/// Returns true for a finding from a [`FailedRun`]. It only explains a property that has failed without it.
-pub fn is_outage(finding: &Finding) -> bool {
-    PROPERTIES.contains(&finding.property.as_str())
-}
-
 /// Removes a prefix such as `error 11 (temporarily-unavailable): `, which a client program gives to any error.
 fn without_code(text: &str) -> &str {
     let rest = text
@@ -63,9 +58,9 @@ fn without_code(text: &str) -> &str {
 
 /// Returns the heading of a finding, in lower case.
 pub(crate) fn title(finding: &Finding) -> &str {
-    match finding.property.as_str() {
-        NO_CRASH => "crash",
-        RECOVERY | FOLLOWERS => "outage",
+    match finding.evidence {
+        Evidence::Exit => "crash",
+        Evidence::Outage => "outage",
         _ => tribunal_history::phantom::title(finding),
     }
 }
@@ -87,23 +82,6 @@ pub fn names_error(text: &str) -> bool {
 
 fn is_cause(text: &str) -> bool {
     names_error(text) && !is_routine(text)
-}
-
-/// Adds an excerpt to the context of a finding, unless it has no lines.
-pub fn add_excerpt(finding: &mut Finding, heading: &str, lines: &[String]) {
-    if !lines.is_empty() {
-        finding.context += &format!("\n\n{heading}\n{}", lines.join("\n"));
-    }
-}
-
-/// Splits the context of a finding into its sentences, and the heading and text of each excerpt.
-pub(crate) fn split_context(finding: &Finding) -> (&str, Vec<(&str, &str)>) {
-    let mut parts = finding.context.split("\n\n");
-    let sentences = parts.next().unwrap_or_default();
-    (
-        sentences,
-        parts.map(|part| part.split_once('\n').unwrap_or((part, ""))).collect(),
-    )
 }
 
 /// The evidence of a run in which a node crashed, or the cluster did not recover.
@@ -148,15 +126,15 @@ impl<'a> FailedRun<'a> {
     }
 
     fn describe_exit(&self, exit: &NodeEvent, stack_trace: fn(&str) -> Vec<String>) -> Finding {
-        let sentence = format!(
+        let sentence = text!(
             "{} crashed at {} with {}.",
             exit.node,
             moment(exit.time_ns),
-            exit.detail.trim_end_matches('.')
+            Text::quote(exit.detail.trim_end_matches('.'))
         );
         let (mut finding, _) = self.build_finding(NO_CRASH, sentence, exit.time_ns, &[exit.node].into());
-        add_excerpt(
-            &mut finding,
+        finding.evidence = Evidence::Exit;
+        finding.add_excerpt(
             &format!("The last output of {}", exit.node),
             &stack_trace(&self.output_before(exit)),
         );
@@ -187,9 +165,9 @@ impl<'a> FailedRun<'a> {
         Vec::from(tail).join("\n")
     }
 
-    /// Returns the finding for a violated property of liveness, and the error that sets this outage apart from others: one
+    /// Returns the finding for a `property` of liveness that is violated as `detail` says, and the error that sets this outage apart from others: one
     /// that keeps recurring in a log, or else the one that the clients got.
-    pub fn outage_finding(&self, property: &Property) -> (Finding, Option<String>) {
+    pub fn outage_finding(&self, property: &str, detail: &Text) -> (Finding, Option<String>) {
         let healed_ns = self.events.iter().find_map(|event| match event {
             Event::Phase(event) if event.phase == Phase::Liveness => Some(event.time_ns),
             _ => None,
@@ -222,13 +200,15 @@ impl<'a> FailedRun<'a> {
         let began_ns = stuck
             .last()
             .map(|(success_ns, _)| *success_ns)
-            .filter(|ns| *ns > 0 && property.id == RECOVERY);
+            .filter(|ns| *ns > 0 && property == RECOVERY);
 
-        let mut sentence = match property.id.as_str() {
-            FOLLOWERS => format!("A majority did not take over: {}.", property.detail),
-            _ => format!("The cluster did not recover after the faults: {}.", property.detail),
+        let mut sentence = match property {
+            FOLLOWERS => text!("A majority did not take over: {detail}."),
+            _ => text!("The cluster did not recover after the faults: {detail}."),
         };
-        sentence.extend(began_ns.map(|ns| format!(" The outage began after {}.", moment(ns))));
+        if let Some(ns) = began_ns {
+            sentence += text!(" The outage began after {}.", moment(ns));
+        }
 
         // The fault that ends the last successful request is recorded just after it.
         let first_failure = |ns| {
@@ -240,10 +220,10 @@ impl<'a> FailedRun<'a> {
         };
         // Nodes that had recovered from the other faults can only have failed after the final restart.
         let restarted_ns = self.faults.iter().map(|fault| fault.start_ns).max();
-        let restarted_ns = restarted_ns.filter(|ns| *ns > healed_ns && stuck.is_empty() && property.id == RECOVERY);
+        let restarted_ns = restarted_ns.filter(|ns| *ns > healed_ns && stuck.is_empty() && property == RECOVERY);
         let time_ns = began_ns.and_then(first_failure).or(restarted_ns).unwrap_or(healed_ns);
         let (mut finding, returned) = self.build_finding(
-            &property.id,
+            property,
             sentence,
             time_ns,
             &stuck.iter().map(|(_, node)| *node).collect(),
@@ -253,7 +233,7 @@ impl<'a> FailedRun<'a> {
         let healthy_until_ns = self.faults.first().map_or(u64::MAX, |fault| fault.start_ns);
         let lines = self.recurring_lines(healthy_until_ns.min(began_ns.unwrap_or(healed_ns)), healed_ns);
         let (lines, texts): (Vec<_>, Vec<_>) = lines.into_iter().unzip();
-        add_excerpt(&mut finding, RECURRING, &lines);
+        finding.add_excerpt(RECURRING, &lines);
 
         let logged = texts.into_iter().next().filter(|text| is_cause(text));
         let error = logged.or(returned.filter(|text| !is_routine(without_code(text))));
@@ -265,7 +245,7 @@ impl<'a> FailedRun<'a> {
     fn build_finding(
         &self,
         property: &str,
-        sentence: String,
+        sentence: Text,
         time_ns: u64,
         nodes: &BTreeSet<NodeId>,
     ) -> (Finding, Option<String>) {
@@ -273,13 +253,13 @@ impl<'a> FailedRun<'a> {
         let mut context = match before.max_by_key(|fault| fault.start_ns) {
             Some(fault) => {
                 let end = fault.stop_ns.map_or_else(|| "the end".to_owned(), moment);
-                format!(
+                text!(
                     "The last fault before that was {}, from {} to {end}.",
                     words::fault(fault),
                     moment(fault.start_ns)
                 )
             }
-            None => "No fault had been injected yet.".to_owned(),
+            None => "No fault had been injected yet.".into(),
         };
 
         let mut errors: BTreeMap<String, (u64, &str)> = BTreeMap::new();
@@ -296,11 +276,12 @@ impl<'a> FailedRun<'a> {
             .max()
             .map(|(count, text)| (count, clip_to_one_line(text)));
         if let Some((count, text)) = &common {
-            context += &format!(" {CLIENT_ERROR} ({}): {text}", plural(*count, "time"));
+            context += text!(" {CLIENT_ERROR} ({}): {}", plural(*count, "time"), Text::quote(text));
         }
 
         let finding = Finding {
             context,
+            evidence: Evidence::Outage,
             time_ns,
             ..Finding::new(property, AnomalyClass::BrokenPromise, sentence)
         };
@@ -398,12 +379,8 @@ mod tests {
             ("error 11 (temporarily-unavailable): not connected", "election", None),
         ] {
             let mut finding = Finding::new(RECOVERY, AnomalyClass::BrokenPromise, "");
-            finding.context = format!("{CLIENT_ERROR} (9 times): {returned}");
-            add_excerpt(
-                &mut finding,
-                RECURRING,
-                &[format!("n1, 4 times since 1.000 s: {logged}")],
-            );
+            finding.context = text!("{CLIENT_ERROR} (9 times): {returned}");
+            finding.add_excerpt(RECURRING, &[format!("n1, 4 times since 1.000 s: {logged}")]);
             assert_eq!(cause(&finding), expected);
         }
     }

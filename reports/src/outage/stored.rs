@@ -2,19 +2,19 @@
 
 use tribunal_history::Finding;
 
-use super::{CLIENT_ERROR, RECURRING, is_cause, split_context, without_code};
+use super::{CLIENT_ERROR, RECURRING, is_cause, without_code};
 use crate::log_clues::is_routine;
 
 /// Returns the error that sets a failed recovery apart from others: one that keeps recurring in a log, or else the one
 /// that the clients got.
 pub fn cause(finding: &Finding) -> Option<&str> {
-    let (sentences, excerpts) = split_context(finding);
-    let recurring = excerpts.iter().find(|(heading, _)| *heading == RECURRING);
+    let recurring = finding.excerpts.iter().find(|excerpt| excerpt.heading == RECURRING);
     let logged = recurring
-        .and_then(|(_, lines)| lines.lines().next()?.split_once(": "))
+        .and_then(|excerpt| excerpt.text.lines().next()?.split_once(": "))
         .filter(|(_, text)| is_cause(text));
     let returned = || {
-        sentences
+        finding
+            .context
             .split_once(CLIENT_ERROR)?
             .1
             .split_once(": ")

@@ -127,8 +127,8 @@ pub(crate) fn lost_write() -> Finding {
         key: Some("k7".to_owned()),
         sentence: "Client 3 (on n2) wrote k7 = 5, acknowledged at 12.006 s; client 5 (on n1) read k7 → 4 at \
                    18.203 s, and nobody had written 4 again."
-            .to_owned(),
-        context: "Between them, at 14.000 s, all nodes were killed.".to_owned(),
+            .into(),
+        context: "Between them, at 14.000 s, all nodes were killed.".into(),
         operations: vec![
             drawn(3, 2, "write k7 = 5", 10, 12_000 * MS, Some(12_006 * MS)),
             failed,
@@ -148,7 +148,7 @@ pub(crate) fn lost_write() -> Finding {
         ],
         blocked: vec![Blocked {
             operation: 3,
-            why: "the state is 5 or 9 here, and 4 was read".to_owned(),
+            why: "the state is 5 or 9 here, and 4 was read".into(),
         }],
         minimised: Minimised {
             from: 531,
@@ -157,6 +157,8 @@ pub(crate) fn lost_write() -> Finding {
         },
         time_ns: 18_203 * MS,
         picture: None,
+        evidence: Default::default(),
+        excerpts: Vec::new(),
     }
 }
 
@@ -180,8 +182,8 @@ pub(crate) fn violated_invariant() -> Finding {
         property: "acknowledged-on-quorum".to_owned(),
         class: AnomalyClass::BrokenPromise,
         key: None,
-        sentence: "n1 told a client ok for operation 7, which no majority held durably: only n1 has it".to_owned(),
-        context: "At that instant n1 led term 2.".to_owned(),
+        sentence: "n1 told a client ok for operation 7, which no majority held durably: only n1 has it".into(),
+        context: "At that instant n1 led term 2.".into(),
         operations: Vec::new(),
         state_before: Value::Null,
         longest_legal: Vec::new(),
@@ -238,7 +240,7 @@ pub(crate) fn crowded() -> (Report, Vec<Event>) {
             .to_vec(),
         blocked: vec![Blocked {
             operation: 5,
-            why: "k13 is 6 here, and 5 was read".to_owned(),
+            why: "k13 is 6 here, and 5 was read".into(),
         }],
         time_ns: at + 2_300 * us,
         ..lost_write()
@@ -278,14 +280,14 @@ pub(crate) fn hostile() -> (Report, Vec<Event>) {
     report.findings.push(second);
     for finding in &mut report.findings {
         finding.key = finding.key.as_ref().map(|_| text());
-        finding.sentence = text();
-        finding.context = text();
+        finding.sentence = text().into();
+        finding.context = text().into();
         finding.state_before = Value::Text(text());
         for placed in &mut finding.longest_legal {
             placed.state = Value::map([(HOSTILE, Value::Text(text()))]);
         }
         for blocked in &mut finding.blocked {
-            blocked.why = text();
+            blocked.why = text().into();
         }
         for operation in &mut finding.operations {
             operation.label = text();
@@ -439,10 +441,10 @@ fn stale_read(events: &[Event]) -> Finding {
         key: Some("k2".to_owned()),
         sentence: "Client 0 (on n1) read k2 → 1844 at 26.481 s, but k2 = 1131 had been acknowledged to client 4 \
                    (on n2) at 26.268 s, 213 ms before the read began."
-            .to_owned(),
+            .into(),
         context: "At that moment isolate n1 was active since 24.000 s; n1 led term 3 until 25.312 s, n3 leads term \
                   4 since then."
-            .to_owned(),
+            .into(),
         operations: vec![
             draw(last("write", 1844), "write k2 = 1844"),
             draw(last("write", 1131), "write k2 = 1131"),
@@ -461,7 +463,7 @@ fn stale_read(events: &[Event]) -> Finding {
         ],
         blocked: vec![Blocked {
             operation: 2,
-            why: "k2 is 1131 here, and 1844 was read".to_owned(),
+            why: "k2 is 1131 here, and 1844 was read".into(),
         }],
         minimised: Minimised {
             from: on_k2.len(),
@@ -470,6 +472,8 @@ fn stale_read(events: &[Event]) -> Finding {
         },
         time_ns,
         picture: None,
+        evidence: Default::default(),
+        excerpts: Vec::new(),
     }
 }
 

@@ -101,7 +101,7 @@ fn problems(report: &Report, functions: BTreeSet<&str>) -> Vec<String> {
         .map(|property| {
             // The finding shows what was recorded next to what was expected, which exposes a wrong model.
             let finding = report.findings.iter().find(|finding| finding.property == property.id);
-            finding.map_or(&property.detail, |finding| &finding.sentence).clone()
+            finding.map_or_else(|| property.detail.clone(), |finding| finding.full_sentence().into())
         })
         .collect();
     if problems.is_empty() {

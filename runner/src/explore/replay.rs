@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use tribunal_exploration::{Scope, TraceEvent, TraceStep, TransitionCover, cover};
 use tribunal_history::text::plural;
-use tribunal_history::{AnomalyClass, Finding};
+use tribunal_history::{AnomalyClass, Finding, text};
 use tribunal_store::defect::{Defect, Defects};
 
 use super::conform::{ModelMismatch, replay, shrink_trace};
@@ -115,6 +115,7 @@ impl Replay {
             headline: sentence(properties[0].note()),
             properties,
             findings: difference.iter().map(mismatch_finding).collect(),
+            operations: Vec::new(),
             traces: Vec::from_iter(difference.as_ref().map(|found| trace_view(scope.nodes, &events(found)))),
             interrupted: is_interrupted && difference.is_none(),
         };
@@ -146,7 +147,7 @@ fn mismatch_finding(difference: &ModelMismatch) -> Finding {
         difference.what
     );
     Finding {
-        context: format!("Trace: {}.", format_trace_on_one_line(&events(difference))),
+        context: text!("Trace: {}.", format_trace_on_one_line(&events(difference))),
         ..Finding::new("store-follows-model", AnomalyClass::BrokenPromise, sentence)
     }
 }

@@ -11,7 +11,7 @@ use tribunal_exploration::{
 use tribunal_history::PropertyClass;
 use tribunal_history::picture::{Basis, Holding, MemberPicture, Standing};
 use tribunal_history::text::plural;
-use tribunal_history::{AnomalyClass, Finding, LogIndex, MemberId, NodeId, Picture, Term};
+use tribunal_history::{AnomalyClass, Finding, LogIndex, MemberId, NodeId, Picture, Term, text};
 
 use super::trace_view::trace_view;
 use tribunal_harness::output::report::ReportWithoutHistory;
@@ -199,6 +199,7 @@ impl Exploration {
             headline,
             properties,
             findings,
+            operations: Vec::new(),
             traces,
             interrupted: self.is_interrupted(),
         }
@@ -314,7 +315,7 @@ fn counterexample_finding(scope: &Scope, violation: &Violation) -> Finding {
         describe_violation(violation)
     );
     Finding {
-        context: format!("Shortest trace: {}.", format_trace_on_one_line(&violation.trace)),
+        context: text!("Shortest trace: {}.", format_trace_on_one_line(&violation.trace)),
         picture: violation
             .trace
             .last()

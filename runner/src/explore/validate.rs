@@ -11,7 +11,7 @@ use anyhow::{Context as _, bail};
 use tribunal_exploration::evidence::{Action, Unexplained, ValidationResult, Validator, foreign_nodes, validate};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::text::plural;
-use tribunal_history::{AnomalyClass, Finding, Incarnation};
+use tribunal_history::{AnomalyClass, Finding, Incarnation, text};
 
 use tribunal_harness::backend::Test;
 use tribunal_harness::backend::simulation::{record, run as simulated};
@@ -146,6 +146,7 @@ impl<'a> Validation<'a> {
             },
             properties,
             findings: findings.take(LISTED_MAX).collect(),
+            operations: Vec::new(),
             traces: Vec::new(),
             interrupted,
         }
@@ -320,7 +321,7 @@ fn step_coverage_property(all: &ValidationResult) -> Assessed {
 fn unexplained_event_finding(name: &str, first: &Unexplained) -> Finding {
     let sentence = format!("{name}: {}", describe_unexplained(first));
     Finding {
-        context: format!("The event was recorded at {:.3} s.", first.at_ns as f64 / 1e9),
+        context: text!("The event was recorded at {:.3} s.", first.at_ns as f64 / 1e9),
         time_ns: first.at_ns,
         ..Finding::new("evidence-explained", AnomalyClass::BrokenPromise, sentence)
     }

@@ -13,7 +13,7 @@ use anyhow::Context as _;
 use futures_util::FutureExt as _;
 use futures_util::future::{AbortHandle, Abortable, pending};
 use tribunal_history::Property;
-use tribunal_history::report::RunOutcome;
+use tribunal_history::report::{FunctionCounts, RunOutcome};
 use tribunal_history::{Finding, Outcome, PropertyClass, Record as _, Report};
 use tribunal_reports::plural;
 use tribunal_reports::probes::ProbeTable;
@@ -85,7 +85,32 @@ struct Results {
     /// Whatever else went wrong.
     others: Vec<Assessed>,
     findings: Vec<Finding>,
+    operations: Vec<FunctionCounts>,
     probes: ProbeTable,
+}
+
+impl Results {
+    /// Returns true if a run could not do all of its probes.
+    fn has_probe_gap(&self) -> bool {
+        self.others
+            .iter()
+            .any(|one| BuiltInProperty::QuorumProbes.matches(one) && one.gap().is_some())
+    }
+
+    fn add_operations(&mut self, run: Vec<FunctionCounts>) {
+        for counts in run {
+            match self.operations.iter_mut().find(|sum| sum.function == counts.function) {
+                Some(sum) => {
+                    sum.ok += counts.ok;
+                    sum.fail += counts.fail;
+                    sum.info += counts.info;
+                    // Percentiles do not add up. Each run has its own.
+                    sum.latency_us = None;
+                }
+                None => self.operations.push(counts),
+            }
+        }
+    }
 }
 
 impl Quorum {
@@ -150,8 +175,9 @@ impl Quorum {
         let mut properties = [&results.answers[..], &results.others].concat();
 
         // This closes the gap that the other runs of a campaign leave.
-        let has_gap = properties.iter().any(|one| BuiltInProperty::QuorumProbes.matches(one));
-        if !self.recall && !has_gap && results.answers.iter().all(|one| one.verdict() == Outcome::Pass) {
+
+        if !self.recall && !results.has_probe_gap() && results.answers.iter().all(|one| one.verdict() == Outcome::Pass)
+        {
             let sizes = results.answers.len();
             let probed = Assessment::from_observation_count(sizes, format!("in {}", plural(sizes as u64, "cluster")));
             properties.push(BuiltInProperty::QuorumProbes.property(probed));
@@ -173,6 +199,7 @@ impl Quorum {
             headline: self.headline(decide(&properties, was_interrupted), &properties, &results),
             properties,
             findings: results.findings,
+            operations: results.operations,
             traces: Vec::new(),
             interrupted: was_interrupted,
         })
@@ -311,6 +338,7 @@ impl Quorum {
         ));
         answer.set_id(&id);
 
+        results.add_operations(test.report.operations);
         for mut finding in test.report.findings {
             if finding.property == main.id() {
                 finding.property.clone_from(&id);
@@ -333,9 +361,7 @@ impl Quorum {
     }
 
     fn headline(&self, outcome: RunOutcome, properties: &[Assessed], results: &Results) -> String {
-        let usual = headline(outcome, properties, &results.findings, || {
-            self.describe_pass(properties, &results.answers)
-        });
+        let usual = headline(outcome, properties, &results.findings, || self.describe_pass(results));
 
         let first_with = |verdict| results.answers.iter().find(|answer| answer.verdict() == verdict);
         match (first_with(Outcome::Fail), outcome) {
@@ -351,16 +377,16 @@ impl Quorum {
         }
     }
 
-    fn describe_pass(&self, properties: &[Assessed], answers: &[Assessed]) -> String {
+    fn describe_pass(&self, results: &Results) -> String {
         let sizes = match self.sizes.clone().into_inner() {
             (first, last) if first == last => plural(last.into(), "node"),
             (first, last) => format!("{first} to {last} nodes"),
         };
-        let (promise, gap) = match properties.iter().any(|one| BuiltInProperty::QuorumProbes.matches(one)) {
+        let (promise, gap) = match results.has_probe_gap() {
             true => (QuorumPromise::Replicated, "; not tested: syncs"),
             false => (self.promise(), ""),
         };
-        let numbers = match answers {
+        let numbers = match &results.answers[..] {
             [only] => format!(" · {}", sentence(only.note())),
             _ => String::new(),
         };

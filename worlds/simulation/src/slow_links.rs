@@ -119,7 +119,11 @@ fn run_plan(plan: &ScenarioPlan, seed: u64, defects: Defects) -> Result<(Outcome
     let ended = simulation.run_until(TIME_LIMIT, run_scenario(&world, plan, &history));
     let mut outcome = ended.map_err(|error| error.to_string())??;
 
-    let invariants = world.audited().findings.into_iter().map(|finding| finding.sentence);
+    let invariants = world
+        .audited()
+        .findings
+        .into_iter()
+        .map(|finding| String::from(finding.sentence));
     let panics = simulator.findings().0.into_iter().map(|finding| finding.to_string());
     let causes = panics.chain(invariants).chain(world.unexpected_exits());
     outcome.violations.splice(0..0, causes);

@@ -78,7 +78,7 @@ pub(super) fn main_failure(report: &Report) -> Option<FailureId> {
         row.verdict == Outcome::Fail && matches!(row.class, PropertyClass::Safety | PropertyClass::Liveness)
     })?;
     Some(match report.findings.first() {
-        Some(finding) if outage::is_outage(finding) => FailureId::of_property(&finding.property),
+        Some(finding) if finding.is_outage() => FailureId::of_property(&finding.property),
         Some(finding) => FailureId::of_finding(&finding.property, finding),
         None => FailureId::of_property(&violated.id),
     })

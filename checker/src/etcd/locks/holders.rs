@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value};
+use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Text, Value, text};
 
 use super::{GuardedChange, text_field};
-use crate::explanations::explain::{Anomaly, describe_client};
+use crate::explanations::explain::{Anomaly, describe_client, describe_node};
 use crate::support::faults::Periods;
 
 /// A lease cannot expire within its time to live divided by this. The margin covers members whose clocks run fast.
@@ -127,7 +127,7 @@ impl<'a> Holders<'a> {
                 unlock.ending == Ending::Ok && unlock.completed < Some(operation.invoked)
             };
             if let Some(unlock) = held.unlock.filter(is_before) {
-                let sentence = format!(
+                let sentence = text!(
                     "A write succeeded after its lock had been released. The lock {} was released at {}, but a \
                      write to {} that required it was sent at {} and took effect.",
                     held.key,
@@ -143,12 +143,12 @@ impl<'a> Holders<'a> {
             && self.operations[held.lock].completed < Some(operation.invoked)
             && self.is_neither_released_nor_expired(held, operation)
         {
-            let sentence = format!(
+            let sentence = text!(
                 "The lock {} was granted at {}, but {} rejected a write to {} that required it at {}, before the \
                  lock was released or its lease could expire.",
                 held.key,
                 self.format_end_time(held.lock),
-                operation.node,
+                describe_node(operation),
                 change.key,
                 self.format_end_time(index)
             );
@@ -205,18 +205,18 @@ impl<'a> Holders<'a> {
                 let sent = moment(self.operations[change].invoked_ns);
                 (
                     Some(change),
-                    format!("a write that required that lock was sent at {sent} and succeeded"),
+                    text!("a write that required that lock was sent at {sent} and succeeded"),
                 )
             }
             None => (
                 earlier.lease.map(|(grant, _)| grant),
-                "that lock had not been released, and its lease could not have expired yet".to_owned(),
+                "that lock had not been released, and its lease could not have expired yet".into(),
             ),
         };
-        let sentence = format!(
+        let sentence = text!(
             "Two clients held {} at the same time. It was granted to {} at {}, while client {} \
              had held it since {} ({why}).",
-            later.name,
+            Text::data(later.name),
             describe_client(granted),
             self.format_end_time(later.lock),
             self.operations[earlier.lock].process,
@@ -228,7 +228,7 @@ impl<'a> Holders<'a> {
             sentence,
         )
         .with_key(Some(later.name))
-        .with_culprit(later.lock, "another client still held the lock".to_owned())
+        .with_culprit(later.lock, "another client still held the lock")
     }
 
     /// Formats the time at which an operation completed.

@@ -23,12 +23,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_history::operation::pair;
 use tribunal_history::text::{grouped, plural};
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Ending, Event, FaultKind, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Ending, Event, FaultKind, Operation, Outcome, Value, text};
 
 use crate::consistency::Consistency;
 use crate::etcd::requests::parse::KvCall;
 use crate::etcd::requests::{History, RequestFormat};
-use crate::explanations::explain::{Anomaly, labelled, phrase_if_nonzero};
+use crate::explanations::explain::{Anomaly, describe_node, labelled, phrase_if_nonzero};
 use crate::guarantees::objects::check_paired_operations;
 use crate::spec::erased::reader;
 use crate::spec::{Fields, ParseOperation, Register};
@@ -268,14 +268,14 @@ fn guarded_changes(operations: &[Operation]) -> Result<BTreeMap<usize, GuardedCh
 /// Returns the anomaly of guarded changes that were built on the same value.
 fn lost_update_anomaly(operations: &[Operation], key: &str, expected: &Value, same: &[usize]) -> Anomaly {
     let [first, second] = [&operations[same[0]], &operations[same[1]]];
-    let sentence = format!(
+    let sentence = text!(
         "Two holders of the same lock both updated {key} from {expected}: to {} through {} at {}, and to {} \
          through {} at {}. Both writes were guarded by the lock, and one of them was lost.",
         format_field(&first.input, "value"),
-        first.node,
+        describe_node(first),
         moment(first.invoked_ns),
         format_field(&second.input, "value"),
-        second.node,
+        describe_node(second),
         moment(second.invoked_ns)
     );
     Anomaly::new(AnomalyClass::LostUpdate, [same[0], same[1]], sentence).with_key(Some(key))

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Event, Phase, Value};
+use tribunal_history::{AnomalyClass, Event, Phase, Value, text};
 
 use super::{History, revision_of};
 use crate::engines::linearizability::Entry;
-use crate::explanations::explain::Anomaly;
+use crate::explanations::explain::{Anomaly, describe_node};
 use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Request, Txn, TxnRet, is_in_range};
 
 /// Maximum number of puts for which the rest of the history is searched.
@@ -67,13 +67,16 @@ impl History<'_> {
                 .then_some((put, read))
         });
         let (put, read) = lacking.min_by_key(|(put, _)| put.entry.end)?;
-        let sentence = format!(
+        let sentence = text!(
             "{} with revision {}, but the write is missing at the end of the run: {}.",
             self.describe_completion(put.entry.id, "acknowledged"),
             put.revision,
             self.describe_completion(read.id, "responded to")
         );
-        Some(Anomaly::new(AnomalyClass::LostWrite, [put.entry.id, read.id], sentence).with_key(Some(put.key)))
+        Some(
+            Anomaly::new(AnomalyClass::LostWrite, [put.entry.id, read.id], sentence.capitalized())
+                .with_key(Some(put.key)),
+        )
     }
 
     /// Returns true if a read of a key shows a state without a put that had completed before.
@@ -126,17 +129,17 @@ impl History<'_> {
             if since.any(|(_, kv)| kv.key == *put.key && kv.value.as_ref() == Some(put.value)) {
                 return None;
             }
-            let sentence = format!(
+            let sentence = text!(
                 "{} with revision {}, but the write was lost. At {}, {} assigned the same revision to {}, and no \
                  later response shows the write.",
                 self.describe_completion(put.entry.id, "acknowledged"),
                 put.revision,
                 moment(self.operations[later.id].completed_ns.unwrap_or_default()),
-                self.operations[later.id].node,
+                describe_node(&self.operations[later.id]),
                 self.describe_request(later.id)
             );
             let shown = [put.entry.id, later.id, read.id];
-            Some(Anomaly::new(AnomalyClass::LostWrite, shown, sentence).with_key(Some(put.key)))
+            Some(Anomaly::new(AnomalyClass::LostWrite, shown, sentence.capitalized()).with_key(Some(put.key)))
         })
     }
 }

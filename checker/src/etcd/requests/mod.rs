@@ -29,12 +29,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_history::operation::pair;
 use tribunal_history::text::{grouped, plural};
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, Revision};
+use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, Revision, Text, text};
 
 use crate::consistency::Consistency;
 use crate::engines::linearizability::revision_order::{self, Conflict, IsKeyUnchanged, RejectedRequest, Verdict};
 use crate::engines::linearizability::{Entry, Partition};
-use crate::explanations::explain::{Anomaly, labelled};
+use crate::explanations::explain::{Anomaly, describe_node, labelled};
 use crate::spec::ParseOperation;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Kv, Op, RejectionReason, Request, Txn, TxnRet};
 use crate::support::running_extrema::PrefixMax;
@@ -112,14 +112,14 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     result.findings.truncate(options.findings_max);
     let writes = history.refused.iter().filter(|one| !one.txn.is_read_only()).count() + history.changes.len();
     match decision {
-        Decision::Unknown(why) => (result.outcome, result.detail) = (Outcome::Unknown, why),
+        Decision::Unknown(why) => (result.outcome, result.detail) = (Outcome::Unknown, why.into()),
         Decision::Valid(_) if writes >= WRITES_MIN && history.newest_revision_before(u64::MAX) == 1 => {
             let why = format!(
                 "no write request changed the store ({writes} sent), so only an empty store was tested",
                 writes = grouped(writes)
             );
             result.outcome = Outcome::Vacuous;
-            result.detail = why;
+            result.detail = why.into();
         }
         Decision::Valid(_) | Decision::Violation(_) => {}
     }
@@ -439,19 +439,19 @@ impl<'a> History<'a> {
         let (reader, kv, value) = values.find(|(_, _, value)| is_wrong(value))?;
         let shows = &self.operations[reader];
         let at = moment(shows.completed_ns.unwrap_or_default());
-        let seen = format!("{} returned {} = {value} at {at}", shows.node, kv.key);
+        let seen = text!("{} returned {} = {value} at {at}", describe_node(shows), kv.key);
         let writer = writers.get(value).copied().flatten();
         let (class, sentence) = match writer.map(|writer| self.describe_rejection(writer)) {
             Some(refusal) => (
                 AnomalyClass::FailedTookEffect,
-                format!("{refusal}, but {seen}, a value that only this request wrote."),
+                text!("{refusal}, but {seen}, a value that only this request wrote."),
             ),
             None => (
                 AnomalyClass::PhantomValue,
-                format!("{seen}, but no client wrote that value."),
+                text!("{seen}, but no client wrote that value."),
             ),
         };
-        Some(Anomaly::new(class, writer.into_iter().chain([reader]), sentence).with_key(Some(&kv.key)))
+        Some(Anomaly::new(class, writer.into_iter().chain([reader]), sentence.capitalized()).with_key(Some(&kv.key)))
     }
 
     /// Finds a value that a single request put and that appears with two revisions, although no request kept it.
@@ -516,33 +516,33 @@ impl<'a> History<'a> {
         match conflict {
             Conflict::SameRevision { one, other } => {
                 let by = |entry| {
-                    format!(
+                    text!(
                         "{} assigned it to {}",
-                        operation(entry).node,
+                        describe_node(operation(entry)),
                         self.operation_label(id(entry))
                     )
                 };
                 let first = by(one);
                 let second = by(other);
-                let sentence = format!("Revision {} was assigned twice: {first}, and {second}.", revision(one));
+                let sentence = text!("Revision {} was assigned twice: {first}, and {second}.", revision(one));
                 Anomaly::new(AnomalyClass::RevisionContract, [id(one), id(other)], sentence)
             }
             Conflict::Backwards { first, second } => {
                 let answer = self.describe_completion(id(second), "responded to");
-                let node = operation(first).node;
-                let sentence = format!(
+                let node = describe_node(operation(first));
+                let sentence = text!(
                     "{answer} with revision {}, although {node} had returned revision {} before the request was \
                      sent.",
                     revision(second),
                     revision(first)
                 );
-                Anomaly::new(AnomalyClass::StaleRead, [id(first), id(second)], sentence)
+                Anomaly::new(AnomalyClass::StaleRead, [id(first), id(second)], sentence.capitalized())
             }
             Conflict::Unmade { revision, shown_by } => {
-                let sentence = format!(
+                let sentence = text!(
                     "No request created revision {revision}. Every successful write has a different revision, \
                      and no indeterminate write can account for it, but {} had passed it at {}.",
-                    operation(shown_by).node,
+                    describe_node(operation(shown_by)),
                     at(shown_by)
                 );
                 Anomaly::new(AnomalyClass::RevisionContract, [id(shown_by)], sentence)
@@ -573,28 +573,28 @@ impl<'a> History<'a> {
         let operation = &self.operations[id];
         let answer = match (operation.ending, operation.revision) {
             (Ending::Fail, _) => self.describe_rejection(id),
-            (_, Some(revision)) => format!(
+            (_, Some(revision)) => text!(
                 "{} with revision {revision}",
                 self.describe_completion(id, "responded to")
             ),
             (_, None) => self.describe_completion(id, "responded to"),
         };
-        let sentence = format!("{answer}. This response is wrong, because {why}.");
-        Anomaly::new(AnomalyClass::WrongAnswer, [id], sentence)
+        let sentence = text!("{answer}. This response is wrong, because {why}.");
+        Anomaly::new(AnomalyClass::WrongAnswer, [id], sentence.capitalized())
     }
 
     /// Describes a refusal for people.
-    fn describe_rejection(&self, id: usize) -> String {
+    fn describe_rejection(&self, id: usize) -> Text {
         let cause = self.operations[id].cause.as_ref().map_or("", |cause| &cause.text);
-        format!("{} ({cause})", self.describe_completion(id, "rejected"))
+        text!("{} ({cause})", self.describe_completion(id, "rejected"))
     }
 
     /// Describes the end of a request: `n1 rejected put k1 = 17 at 0.003 s`.
-    fn describe_completion(&self, id: usize, verb: &str) -> String {
+    fn describe_completion(&self, id: usize, verb: &str) -> Text {
         let at = moment(self.operations[id].completed_ns.unwrap_or_default());
-        format!(
+        text!(
             "{} {verb} {} at {at}",
-            self.operations[id].node,
+            describe_node(&self.operations[id]),
             self.operation_label(id)
         )
     }

@@ -35,7 +35,7 @@ fn first_finding(steps: &[(&str, &str, &str, &str)]) -> (AnomalyClass, String) {
     let verdict = check_history(steps);
     assert_eq!(verdict.outcome, Outcome::Fail, "{}", verdict.detail);
     let finding = &verdict.findings[0];
-    (finding.class, finding.sentence.clone())
+    (finding.class, finding.sentence.to_string())
 }
 
 const PUT: (&str, &str, &str, &str) = ("n1", "put", r#"{"key":"k1","value":"1"}"#, r#""ok","revision":2"#);

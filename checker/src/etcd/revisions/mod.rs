@@ -12,7 +12,7 @@ use itertools::Itertools;
 use tribunal_history::operation::pair;
 use tribunal_history::text::{grouped, plural};
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Text, Value, text};
 
 use crate::consistency::Consistency;
 use crate::engines::entries::entries;
@@ -97,12 +97,12 @@ fn complete_verdict(
         certificates_verified: usize::from(outcome == Outcome::Pass),
         steps: entries.len() as u64,
         engine: "revisions".to_owned(),
-        detail: format!(
-            "{detail}; {} on one store ({reads} observed a value, {} indeterminate, {} failed)",
+        detail: text!(
+            "{detail}; {} on one store ({} observed a value, {} indeterminate, {} failed)",
             plural(counted.operations, "operation"),
+            grouped(reads),
             grouped(counted.indeterminate),
-            grouped(counted.failed),
-            reads = grouped(reads)
+            grouped(counted.failed)
         ),
         ..counted
     }
@@ -239,12 +239,12 @@ impl RevisionCheck<'_> {
     }
 
     /// Describes the request and its times for people.
-    fn describe_entry(&self, entry: u32) -> String {
+    fn describe_entry(&self, entry: u32) -> Text {
         let operation = self.operation(entry);
         let begin = moment(operation.invoked_ns);
         let label = EtcdKv::label(operation);
         let end = operation.completed_ns.map_or_else(|| "open".to_owned(), moment);
-        format!("{label} by {} ({begin} to {end})", describe_client(operation))
+        text!("{label} by {} ({begin} to {end})", describe_client(operation))
     }
 
     fn revision(&self, entry: u32) -> u64 {
@@ -256,7 +256,7 @@ impl RevisionCheck<'_> {
         let (shown, sentence) = match *conflict {
             Conflict::SameRevision { one, other } => (
                 vec![one, other],
-                format!(
+                text!(
                     "Two writes were acknowledged with the same revision, {}: {}, and {}. Each write must create \
                      its own revision.",
                     self.revision(one),
@@ -266,7 +266,7 @@ impl RevisionCheck<'_> {
             ),
             Conflict::Backwards { first, second } => (
                 vec![first, second],
-                format!(
+                text!(
                     "The revision went backward: {} returned revision {}, but the later request {} returned \
                      revision {}{}.",
                     self.describe_entry(first),
@@ -281,7 +281,7 @@ impl RevisionCheck<'_> {
             ),
             Conflict::Unmade { revision, shown_by } => (
                 vec![shown_by],
-                format!(
+                text!(
                     "No request can have created revision {revision}, but {} returned revision {}.",
                     self.describe_entry(shown_by),
                     self.revision(shown_by)
@@ -290,7 +290,7 @@ impl RevisionCheck<'_> {
             Conflict::Refused { .. } => unreachable!("what was refused is not checked here"),
             Conflict::Contents { entry } => (
                 self.with_revision_creator(entry),
-                format!(
+                text!(
                     "The request {} returned revision {}, but its result does not match the writes up to that \
                      revision.",
                     self.describe_entry(entry),

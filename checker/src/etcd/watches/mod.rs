@@ -29,15 +29,15 @@ mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_history::finding::WatchViolation;
 use tribunal_history::operation::pair;
-use tribunal_history::reason::WatchViolation;
 use tribunal_history::text::{grouped, plural};
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value, text};
 
 use crate::consistency::Consistency;
 use crate::etcd::requests::{Compactions, Decision};
-use crate::explanations::explain::{Anomaly, labelled, phrase_if_nonzero};
+use crate::explanations::explain::{Anomaly, describe_node, labelled, phrase_if_nonzero};
 use crate::synthetic::sensitivity::Sensitivity;
 use crate::synthetic::sensitivity::windows::{self, window_containing};
 use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model};
@@ -148,10 +148,8 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
         .map(|(class, broken)| violations_to_anomaly(&operations, &watches, *class, broken));
     let finding = |anomaly: Anomaly| {
         // The label of a stream names only the watch that is at fault, if there is one.
-        let blamed = anomaly
-            .blamed
-            .as_ref()
-            .and_then(|(index, why)| Some((*index, WatchViolation::parse(why)?.watch)));
+        let blamed = anomaly.blamed.as_ref().zip(anomaly.watch.as_ref());
+        let blamed = blamed.map(|((stream, _), violation)| (*stream, violation.watch));
         let draw = |index| {
             let only = blamed.filter(|(stream, _)| *stream == index).map(|(_, id)| id);
             let is_named = |watch: &&Watch| watch.operation == index && only.is_none_or(|id| id == watch.id);
@@ -211,8 +209,8 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     let mut verdict = counted.conclude_from_findings("revisions", checked, findings, passed);
     match (decision, untested) {
         _ if verdict.outcome == Outcome::Fail => {}
-        (Some(Decision::Unknown(why)), _) => (verdict.outcome, verdict.detail) = (Outcome::Unknown, why),
-        (_, Some(why)) => (verdict.outcome, verdict.detail) = (Outcome::Vacuous, why),
+        (Some(Decision::Unknown(why)), _) => (verdict.outcome, verdict.detail) = (Outcome::Unknown, why.into()),
+        (_, Some(why)) => (verdict.outcome, verdict.detail) = (Outcome::Vacuous, why.into()),
         _ => {}
     }
     verdict.partitions = watches.len();
@@ -321,17 +319,21 @@ fn violations_to_anomaly(
         1 => " The same happened to one other watch.".to_owned(),
         more => format!(" The same happened to {more} other watches.", more = grouped(more)),
     };
-    let sentence = format!(
+    let sentence = text!(
         "A watch on {} from revision {} (opened on {} at {}) {}.{more}",
         describe_watched_keys(watch),
         watch.first,
-        opened.node,
+        describe_node(opened),
         moment(opened.invoked_ns),
         broken.what
     );
     let shown = broken.shown.iter().copied().chain([watch.operation]);
-    let why = WatchViolation::new(watch.id, broken.revision, broken.what.clone());
-    Anomaly::new(class, shown, sentence).with_culprit(watch.operation, why.to_string())
+    let violation = WatchViolation {
+        watch: watch.id,
+        revision: broken.revision,
+        what: broken.what.clone(),
+    };
+    Anomaly::new(class, shown, sentence).with_watch(watch.operation, violation)
 }
 
 /// Maximum number of watches that a label names.

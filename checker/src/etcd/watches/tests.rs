@@ -65,7 +65,7 @@ fn watch_finding(from: i64, responses: &[String]) -> Option<(AnomalyClass, Strin
     let input = format!(r#"{{"key":"k0","end":"l","revision":{from},"prev":true}}"#);
     let verdict = check_history(&[watch(&input, responses)]);
     let finding = verdict.findings.into_iter().next()?;
-    Some((finding.class, finding.sentence))
+    Some((finding.class, finding.sentence.into()))
 }
 
 fn events(events: &[&str]) -> String {

@@ -1,7 +1,8 @@
 //! Anomalies that a few operations show without a search, and their findings.
 
 use itertools::Itertools;
-use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Event, Finding, Minimised, Operation, Seq};
+use tribunal_history::finding::{Evidence, WatchViolation};
+use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Event, Finding, Minimised, Operation, Seq, Text};
 
 use super::fault_context;
 
@@ -10,11 +11,13 @@ use super::fault_context;
 pub(crate) struct Anomaly {
     pub class: AnomalyClass,
     pub key: Option<String>,
-    pub sentence: String,
+    pub sentence: Text,
     /// Indexes of the operations that show it, sorted.
     pub shown: Vec<usize>,
     /// The index of the operation that is at fault, with the reason.
-    pub blamed: Option<(usize, String)>,
+    pub blamed: Option<(usize, Text)>,
+    /// The place at which a watch of that operation went wrong.
+    pub watch: Option<WatchViolation>,
     is_proved: bool,
 }
 
@@ -26,11 +29,12 @@ impl Anomaly {
     }
 
     /// Creates an anomaly that the operations with these indexes show.
-    pub(crate) fn new(class: AnomalyClass, shown: impl IntoIterator<Item = usize>, sentence: String) -> Self {
+    pub(crate) fn new(class: AnomalyClass, shown: impl IntoIterator<Item = usize>, sentence: impl Into<Text>) -> Self {
         Self {
             class,
             key: None,
-            sentence,
+            sentence: sentence.into(),
+            watch: None,
             shown: shown.into_iter().sorted().dedup().collect(),
             blamed: None,
             is_proved: false,
@@ -44,9 +48,16 @@ impl Anomaly {
     }
 
     /// Marks the operation with this index as the one that is at fault.
-    pub(crate) fn with_culprit(self, operation: usize, why: String) -> Self {
-        let blamed = Some((operation, why));
+    pub(crate) fn with_culprit(self, operation: usize, why: impl Into<Text>) -> Self {
+        let blamed = Some((operation, why.into()));
         Self { blamed, ..self }
+    }
+
+    /// Marks a watch of the stream with this index as the one that is at fault.
+    pub(crate) fn with_watch(self, stream: usize, violation: WatchViolation) -> Self {
+        let blamed = self.with_culprit(stream, violation.clause());
+        let watch = Some(violation);
+        Self { watch, ..blamed }
     }
 
     /// Sets whether its operations were confirmed to be illegal in isolation.
@@ -72,6 +83,10 @@ impl Anomaly {
         let ends = drawn.iter().filter_map(|operation| operation.completed_ns);
         Finding {
             key: self.key,
+            evidence: match blocked.as_ref().zip(self.watch) {
+                Some((blocked, violation)) => Evidence::Watch(blocked.operation, violation),
+                None => Evidence::Order,
+            },
             context: fault_context::context(events, begun_ns, begun_ns, last_ns),
             minimised: Minimised {
                 from,

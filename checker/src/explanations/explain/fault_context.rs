@@ -1,9 +1,9 @@
 //! The faults and the leaders around a violation.
 
 use itertools::Itertools;
-use tribunal_history::text::listed;
+
 use tribunal_history::time::moment;
-use tribunal_history::{Event, Fault, FaultKind, LeaderEvent, NemesisAction, NemesisEvent};
+use tribunal_history::{Event, Fault, FaultKind, LeaderEvent, NemesisAction, NemesisEvent, Text, text};
 
 /// Maximum number of faults that are named.
 const FAULTS_MAX: usize = 3;
@@ -16,10 +16,10 @@ const LEADERS_MAX: usize = 3;
 ///
 /// Names the faults active between the last two times: first those still active at `moment_ns`, then those that had
 /// ended, kills first. The leaders are those since `begun_ns`.
-pub fn context(events: &[Event], begun_ns: u64, from_ns: u64, moment_ns: u64) -> String {
+pub fn context(events: &[Event], begun_ns: u64, from_ns: u64, moment_ns: u64) -> Text {
     let mut parts = describe_faults(events, from_ns, moment_ns);
     parts.extend(describe_leaders(events, begun_ns, moment_ns));
-    parts.join(" ")
+    Text::join(parts, " ")
 }
 
 /// A fault from its start to its stop.
@@ -27,29 +27,32 @@ struct FaultSpan<'a> {
     start: &'a NemesisEvent,
     stop_ns: Option<u64>,
     /// The affected nodes, as last resolved.
-    nodes: String,
+    nodes: Text,
 }
 
 impl FaultSpan<'_> {
     /// Returns the kind of fault, or the name that another test tool gave it, with its nodes.
-    fn name(&self) -> String {
+    fn name(&self) -> Text {
         let name = match &self.start.fault {
             Fault::Recorded { name } => name.as_str(),
             _ => self.start.kind.name(),
         };
-        format!("{name} {}", self.nodes).trim_end().to_owned()
+        match self.nodes.is_empty() {
+            true => name.into(),
+            false => text!("{name} {}", self.nodes),
+        }
     }
 
     fn is_active_at(&self, time_ns: u64) -> bool {
         self.start.time_ns <= time_ns && self.stop_ns.is_none_or(|stop| stop > time_ns)
     }
 
-    fn describe(&self, moment_ns: u64) -> String {
+    fn describe(&self, moment_ns: u64) -> Text {
         let name = self.name();
         let start = moment(self.start.time_ns);
         match self.stop_ns.filter(|stop| *stop <= moment_ns) {
-            Some(stop) => format!("{name} ({start} to {})", moment(stop)),
-            None => format!("{name} (since {start})"),
+            Some(stop) => text!("{name} ({start} to {})", moment(stop)),
+            None => text!("{name} (since {start})"),
         }
     }
 }
@@ -85,17 +88,20 @@ fn fault_spans(events: &[Event]) -> Vec<FaultSpan<'_>> {
     spans
 }
 
-fn format_nodes(event: &NemesisEvent) -> String {
+fn format_nodes(event: &NemesisEvent) -> Text {
     if event.nodes.is_empty() {
-        return event.fault.select().to_string();
+        return event.fault.select().to_string().into();
     }
-    event.nodes.iter().join(match event.fault {
-        Fault::DirectedLink { .. } => " → ",
-        _ => " ",
-    })
+    Text::join(
+        &event.nodes,
+        match event.fault {
+            Fault::DirectedLink { .. } => " → ",
+            _ => " ",
+        },
+    )
 }
 
-fn describe_faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String> {
+fn describe_faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<Text> {
     let mut spans = fault_spans(events);
     spans.retain(|span| span.start.time_ns <= moment_ns);
     let (mut relevant, over): (Vec<_>, Vec<_>) = spans
@@ -110,13 +116,13 @@ fn describe_faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String
     if relevant.is_empty() {
         let last = over.iter().max_by_key(|span| span.stop_ns);
         return match last {
-            Some(last) => vec![format!(
+            Some(last) => vec![text!(
                 "No fault was active; the most recent one ({}) had ended at {}.",
                 last.name(),
                 moment(last.stop_ns.unwrap_or_default())
             )],
             None if events.iter().any(|event| matches!(event, Event::Nemesis(_))) => {
-                vec!["No fault had been injected yet.".to_owned()]
+                vec!["No fault had been injected yet.".into()]
             }
             None => Vec::new(),
         };
@@ -126,21 +132,21 @@ fn describe_faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String
         .take(FAULTS_MAX)
         .sorted_by_key(|span| span.start.time_ns)
         .partition(|span| span.is_active_at(moment_ns));
-    let list = |spans: Vec<&FaultSpan<'_>>| listed(spans.iter().map(|span| span.describe(moment_ns)));
+    let list = |spans: Vec<&FaultSpan<'_>>| Text::listed(spans.iter().map(|span| span.describe(moment_ns)));
     let mut parts = Vec::new();
     if !now.is_empty() {
         let faults = if now.len() == 1 { "fault" } else { "faults" };
-        parts.push(format!("Active {faults} at {}: {}.", moment(moment_ns), list(now)));
+        parts.push(text!("Active {faults} at {}: {}.", moment(moment_ns), list(now)));
     }
     if !earlier.is_empty() {
         let faults = if earlier.len() == 1 { "fault" } else { "faults" };
-        parts.push(format!("Earlier {faults}: {}.", list(earlier)));
+        parts.push(text!("Earlier {faults}: {}.", list(earlier)));
     }
     parts
 }
 
 /// Describes the observed leaders from `from_ns` to `moment_ns`.
-fn describe_leaders(events: &[Event], from_ns: u64, moment_ns: u64) -> Option<String> {
+fn describe_leaders(events: &[Event], from_ns: u64, moment_ns: u64) -> Option<Text> {
     let seen = events.iter().filter_map(|event| match event {
         Event::Leader(event) if event.time_ns <= moment_ns => Some(event),
         _ => None,
@@ -156,32 +162,36 @@ fn describe_leaders(events: &[Event], from_ns: u64, moment_ns: u64) -> Option<St
     let first = seen.iter().rposition(|leader| leader.time_ns <= from_ns).unwrap_or(0);
     let first = first.max(seen.len().saturating_sub(LEADERS_MAX));
     let name = |leader: &LeaderEvent| match has_terms {
-        true => format!("{} (term {})", leader.node, leader.term),
-        false => leader.node.to_string(),
+        true => text!("{} (term {})", leader.node, leader.term),
+        false => text!("{}", leader.node),
     };
     let (first, later) = seen[first..].split_first()?;
     if later.is_empty() {
-        return Some(format!(
+        return Some(text!(
             "The leader had been {} since {}.",
             name(first),
             moment(first.time_ns)
         ));
     }
-    let mut text = String::new();
+    let mut sentences: Vec<Text> = Vec::new();
     let mut leader = *first;
     let mut has_moved = false;
     for next in later {
         let time = moment(next.time_ns);
         let is_move = next.node != leader.node;
-        text += &match (is_move, has_moved) {
-            (true, true) => format!(", then to {} at {time}", name(next)),
-            (true, false) => format!(". Leadership moved from {} to {} at {time}", name(leader), name(next)),
-            (false, _) => format!(". {} was reelected in term {} at {time}", next.node, next.term),
-        };
+        match sentences.last_mut() {
+            Some(last) if is_move && has_moved => *last += text!(", then to {} at {time}", name(next)),
+            _ if is_move => sentences.push(text!(
+                "Leadership moved from {} to {} at {time}",
+                name(leader),
+                name(next)
+            )),
+            _ => sentences.push(text!("{} was reelected in term {} at {time}", next.node, next.term)),
+        }
         leader = *next;
         has_moved = is_move;
     }
-    Some(format!("{}.", text.trim_start_matches(". ")))
+    Some(Text::join(sentences, ". ") + ".")
 }
 
 #[cfg(test)]

@@ -6,9 +6,13 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Ending, Event, Finding, Minimised, Operation, Value};
+use tribunal_history::{
+    AnomalyClass, Blocked, DrawnOperation, Ending, Event, Finding, Minimised, NodeId, Operation, Text, Value,
+    format_short, text,
+};
 
 use tribunal_history::finding::Linearized;
+use tribunal_history::text::shorten_phrase;
 
 use crate::engines::linearizability::{self, brute, initial};
 use crate::explanations::minimise::Minimal;
@@ -27,7 +31,6 @@ mod sentence;
 mod strings;
 
 pub(crate) use anomaly::Anomaly;
-pub(crate) use sentence::capitalize;
 
 use patterns::{AnomalyPattern, NewerValueFate};
 
@@ -86,9 +89,9 @@ impl<'a> ErasedCase<'a> {
     }
 
     /// Returns the key for use in a sentence.
-    fn describe_key(&self) -> String {
+    fn describe_key(&self) -> Text {
         let key = self.partition.key.as_deref().filter(|key| !key.is_empty());
-        key.map_or_else(|| "the object".to_owned(), fields::key_in_sentence)
+        key.map_or_else(|| "the object".into(), fields::key_in_sentence)
     }
 
     /// Returns the initial value of the object.
@@ -136,11 +139,9 @@ pub(crate) fn explain_counterexample(case: &ErasedCase<'_>) -> Finding {
         .map(|operation| operation.invoked_ns)
         .min()
         .unwrap_or(time_ns);
+    let sentence = sentence::describe_anomaly(case, &story, &blocked, &ids);
     Finding {
-        property: "linearizable".to_owned(),
-        class: story.class(case),
         key: case.partition.key.clone(),
-        sentence: sentence::describe_anomaly(case, &story, &blocked, &ids),
         context: context(
             case.events,
             begun_ns,
@@ -157,7 +158,7 @@ pub(crate) fn explain_counterexample(case: &ErasedCase<'_>) -> Finding {
             proved_again: case.minimal.proved_again == Some(true),
         },
         time_ns,
-        picture: None,
+        ..Finding::new("linearizable", story.class(case), sentence)
     }
 }
 
@@ -174,7 +175,7 @@ pub fn labelled(operation: &Operation, label: String) -> DrawnOperation {
         function: operation.function.clone(),
         input: operation.input.clone(),
         output: operation.output.clone(),
-        label,
+        label: shorten_phrase(label),
         ending: operation.ending,
         cause: operation.cause.clone(),
         invoked: operation.invoked,
@@ -249,7 +250,7 @@ fn longest_order_and_rejections(
             };
             Some(Blocked {
                 operation: index_of(entry),
-                why,
+                why: Text::quote(shorten_phrase(why)),
             })
         })
         .collect();
@@ -287,17 +288,28 @@ fn describe_possible_values(start: &Erased, entries: &[Entry], read: &Entry) -> 
     if values.contains(&seen) || !(2..=VALUES_MAX).contains(&values.len()) {
         return None;
     }
-    let mut values: Vec<String> = values.iter().map(Value::to_string).collect();
+    let mut values: Vec<String> = values.iter().map(|value| format_short!("{value}")).collect();
     let last = values.pop()?;
-    Some(format!(
+    Some(format_short!(
         "the value could only have been {} or {last}, not {seen}",
         values.join(", ")
     ))
 }
 
 /// Names the client of an operation: `client 3 on n2`.
-pub(crate) fn describe_client(operation: &Operation) -> String {
-    format!("client {}{}", operation.process, operation.node.on())
+pub(crate) fn describe_client(operation: &Operation) -> Text {
+    match operation.node {
+        NodeId::UNKNOWN => text!("client {}", operation.process),
+        node => text!("client {} on {node}", operation.process),
+    }
+}
+
+/// Names the node of an operation, which a history from elsewhere may not have recorded.
+pub(crate) fn describe_node(operation: &Operation) -> Text {
+    match operation.node {
+        NodeId::UNKNOWN => "a node".into(),
+        node => text!("{node}"),
+    }
 }
 
 /// Returns the phrase for a count, or nothing if the count is 0.
@@ -343,7 +355,7 @@ impl AnomalyPattern {
     fn rejection_reason(&self, id: usize, state: &Value) -> Option<String> {
         match self {
             Self::Missing { observer, token, .. } if *observer == id && state.as_text()?.contains(token.as_str()) => {
-                Some(format!("{token:?} is missing"))
+                Some(format!("{} is missing", Text::data(format_args!("{token:?}"))))
             }
             _ => None,
         }

@@ -1,10 +1,9 @@
 //! Describes an anomaly in a sentence or two, with keys, clients, nodes and times.
 
-use itertools::Itertools;
 use tribunal_history::text::plural;
 use tribunal_history::time::distance;
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Blocked, Ending, Operation, Value};
+use tribunal_history::{AnomalyClass, Blocked, Ending, Operation, Text, Value, text};
 
 use super::patterns::{AnomalyPattern, NewerValueFate};
 use super::{ErasedCase, describe_client, phrase_if_nonzero};
@@ -22,7 +21,7 @@ pub(crate) fn describe_anomaly(
     story: &AnomalyPattern,
     blocked: &[Blocked],
     ids: &[usize],
-) -> String {
+) -> Text {
     let key = case.describe_key();
     match story {
         AnomalyPattern::Phantom {
@@ -34,26 +33,26 @@ pub(crate) fn describe_anomaly(
             failed,
         } => {
             let seen =
-                capitalize(&describe_operation(case, *observer)) + &describe_phantom_origin(observed, *is_part, value);
+                describe_operation(case, *observer).capitalized() + &describe_phantom_origin(observed, *is_part, value);
             match failed {
-                Some(id) => format!(
+                Some(id) => text!(
                     "{seen}, but {}. The failed operation took effect.",
                     describe_failure(case, *id)
                 ),
-                None => format!("{seen}, but {}.", describe_unwritten_value(case, value, *later)),
+                None => text!("{seen}, but {}.", describe_unwritten_value(case, value, *later)),
             }
         }
         AnomalyPattern::Repeated { value, ins, outs, .. } => {
-            format!(
+            text!(
                 "The value {value} was enqueued {}, but dequeued {}.",
                 format_repeat_count(*ins),
                 format_repeat_count(*outs)
             )
         }
-        AnomalyPattern::ExecutedTwice { operation, value } => format!(
+        AnomalyPattern::ExecutedTwice { operation, value } => text!(
             "{}. That is the value that this operation was itself writing, and no other client had tried to write \
              {value}, so the operation ran twice.",
-            capitalize(&describe_operation(case, *operation)),
+            describe_operation(case, *operation).capitalized(),
         ),
         AnomalyPattern::Replaced {
             observer,
@@ -69,18 +68,18 @@ pub(crate) fn describe_anomaly(
             match fate {
                 NewerValueFate::Lost => {
                     let lineage = match branch.as_slice() {
-                        [Value::Null] => String::new(),
-                        [old] => format!(" The value {old} was written before {new}."),
+                        [Value::Null] => Text::default(),
+                        [old] => text!(" The value {old} was written before {new}."),
                         _ => lineage,
                     };
-                    format!(
+                    text!(
                         "{}, but {gap} later {did}.{lineage} The value {new} was never seen again. This is a lost write.",
-                        capitalize(&shown)
+                        shown.capitalized()
                     )
                 }
-                NewerValueFate::Overwritten | NewerValueFate::Hidden => format!(
+                NewerValueFate::Overwritten | NewerValueFate::Hidden => text!(
                     "{}, but {gap} before that, {shown}.{lineage} This is {}.",
-                    capitalize(&did),
+                    did.capitalized(),
                     match fate {
                         NewerValueFate::Hidden => "a stale read",
                         _ => "a lost update",
@@ -88,17 +87,17 @@ pub(crate) fn describe_anomaly(
                 ),
             }
         }
-        AnomalyPattern::LostUpdate { first, second, from } => format!(
+        AnomalyPattern::LostUpdate { first, second, from } => text!(
             "{}, and {}. The value was {from} only once, so both cannot have succeeded. This is a lost update.",
-            capitalize(&describe_operation(case, *first)),
+            describe_operation(case, *first).capitalized(),
             describe_operation(case, *second),
         ),
-        AnomalyPattern::Crossed { one, other } => format!(
+        AnomalyPattern::Crossed { one, other } => text!(
             "Clients saw the values {} and {} of {key} in opposite orders. {}, and then {}. \
              But {}, and then {}. This is {}.",
             one.value,
             other.value,
-            capitalize(&describe_evidence(case, other.early, &other.value)),
+            describe_evidence(case, other.early, &other.value).capitalized(),
             describe_operation(case, one.late),
             describe_evidence(case, one.early, &one.value),
             describe_operation(case, other.late),
@@ -113,6 +112,7 @@ pub(crate) fn describe_anomaly(
             token,
             is_lost,
         } => {
+            let token = Text::data(format_args!("{token:?}"));
             let early = &case.operations[*shown_by];
             let late = &case.operations[*observer];
             let how = match class_of(case, *shown_by) {
@@ -124,9 +124,9 @@ pub(crate) fn describe_anomaly(
                 true => "Later reads do not contain it either. This is a lost write.",
                 false => "This is a stale read.",
             };
-            format!(
-                "{} read {key} at {} without {token:?}, which {} had {how} {} earlier. {what}",
-                capitalize(&describe_client(late)),
+            text!(
+                "{} read {key} at {} without {token}, which {} had {how} {} earlier. {what}",
+                describe_client(late).capitalized(),
                 moment(late.invoked_ns),
                 describe_client(early),
                 format_time_between(early, late),
@@ -135,8 +135,8 @@ pub(crate) fn describe_anomaly(
         AnomalyPattern::Lacks(missing) => describe_missing_elements(case, missing),
         AnomalyPattern::Other => {
             let key = case.partition.key.as_ref();
-            let on = key.map_or_else(String::new, |key| format!(" on key {key}"));
-            let no_order = format!("No order of the {}{on} is legal", plural(ids.len(), "operation"));
+            let on = key.map_or_else(Text::default, |key| text!(" on key {}", Text::data(key)));
+            let no_order = text!("No order of the {}{on} is legal", plural(ids.len(), "operation"));
             // The operation that ended first is the one that cannot be placed. The others may only wait for it.
             match blocked
                 .iter()
@@ -144,51 +144,54 @@ pub(crate) fn describe_anomaly(
             {
                 Some(Blocked { operation, why }) => {
                     let operation = &case.operations[ids[*operation]];
-                    let label = case.reader.label(operation);
+                    let label = Text::label(&case.reader.label(operation));
                     let when = moment(operation.invoked_ns);
-                    format!(
-                        "{no_order}. The operation `{label}` by {} at {when} is impossible: {why}.",
+                    text!(
+                        "{no_order}. The operation {label} by {} at {when} is impossible: {why}.",
                         describe_client(operation)
                     )
                 }
-                None => format!("{no_order}: {}.", list_operations(case)),
+                None => text!("{no_order}: {}.", list_operations(case)),
             }
         }
     }
 }
 
 /// Describes a definite failure.
-fn describe_failure(case: &ErasedCase<'_>, id: usize) -> String {
+fn describe_failure(case: &ErasedCase<'_>, id: usize) -> Text {
     let operation = &case.operations[id];
-    let cause = operation.cause.iter().map(|cause| format!(" ({})", cause.text));
-    let at = operation.completed_ns.map(|time| format!(" at {}", moment(time)));
+    let cause = operation
+        .cause
+        .iter()
+        .map(|cause| text!(" ({})", Text::quote(&cause.text)));
+    let at = operation.completed_ns.map(|time| text!(" at {}", moment(time)));
     let label = case.reader.label(operation);
     let client = describe_client(operation);
-    format!(
+    text!(
         "{label} by {client} had definitely failed{}",
-        cause.chain(at).format("")
+        Text::concat(cause.chain(at))
     )
 }
 
 /// Says that no client had written a value, which the operation `later` may have written afterwards.
-fn describe_unwritten_value(case: &ErasedCase<'_>, value: &Value, later: Option<usize>) -> String {
+fn describe_unwritten_value(case: &ErasedCase<'_>, value: &Value, later: Option<usize>) -> Text {
     if let Some(later) = later.map(|id| &case.operations[id]) {
         let who = describe_client(later);
         let when = moment(later.invoked_ns);
-        return format!("no client had tried to write {value} by then; {who} was the first to do so, at {when}");
+        return text!("no client had tried to write {value} by then; {who} was the first to do so, at {when}");
     }
     match same_value_of_other_type(case, value) {
-        Some(twin) => format!(
+        Some(twin) => text!(
             "only {} was written, never {}",
             format_with_type(&twin),
             format_with_type(value)
         ),
-        None => format!("no client ever tried to write {value}"),
+        None => text!("no client ever tried to write {value}"),
     }
 }
 
 /// Describes the elements that a read lacks, and when they had been acknowledged.
-fn describe_missing_elements(case: &ErasedCase<'_>, missing: &Missing) -> String {
+fn describe_missing_elements(case: &ErasedCase<'_>, missing: &Missing) -> Text {
     let recorded = |index: usize| case.recorded_operation(case.partition.entries[index]);
     let acknowledged = |index: usize| {
         let add = recorded(index);
@@ -199,16 +202,16 @@ fn describe_missing_elements(case: &ErasedCase<'_>, missing: &Missing) -> String
         .partition
         .key
         .as_ref()
-        .map_or_else(|| "the set".to_owned(), |key| format!("the set {key}"));
-    let begin = format!(
+        .map_or_else(|| "the set".into(), |key| text!("the set {}", Text::data(key)));
+    let begin = text!(
         "{} read {of} at {}",
-        capitalize(&describe_client(read)),
+        describe_client(read).capitalized(),
         moment(read.invoked_ns)
     );
     let ((Some((first, added)), Some((_, last))), count) =
         ((missing.parts.first(), missing.parts.last()), missing.parts.len())
     else {
-        return format!("{begin}, and acknowledged elements were missing.");
+        return text!("{begin}, and acknowledged elements were missing.");
     };
     let who = describe_client(recorded(*added));
     let when = acknowledged(*added);
@@ -218,10 +221,10 @@ fn describe_missing_elements(case: &ErasedCase<'_>, missing: &Missing) -> String
         (true, _) => "These are lost writes",
     };
     if count == 1 {
-        return format!("{begin} without {first}, which {who} had added (acknowledged at {when}). {what}.");
+        return text!("{begin} without {first}, which {who} had added (acknowledged at {when}). {what}.");
     }
     // The durability check states the total. It counts up to another moment, so a total here would contradict it.
-    format!(
+    text!(
         "{begin}, and {} were missing, for example {first}. The missing elements were acknowledged between \
          {when} and {}. {what}.",
         plural(count, "acknowledged element"),
@@ -230,28 +233,28 @@ fn describe_missing_elements(case: &ErasedCase<'_>, missing: &Missing) -> String
 }
 
 /// Lists the first operations of a counterexample with their times, and counts the others.
-fn list_operations(case: &ErasedCase<'_>) -> String {
+fn list_operations(case: &ErasedCase<'_>) -> Text {
     let entries = &case.minimal.entries;
-    let mut listed = entries.iter().take(LISTED_MAX).map(|entry| {
+    let listed = entries.iter().take(LISTED_MAX).map(|entry| {
         let operation = case.recorded_operation(entry);
         let end = operation.completed_ns.map_or_else(|| "no response".to_owned(), moment);
         let label = case.reader.label(operation);
         let begin = moment(operation.invoked_ns);
-        format!("{label} by {} ({begin} to {end})", describe_client(operation))
+        text!("{label} by {} ({begin} to {end})", describe_client(operation))
     });
-    listed.join(", ") + &phrase_if_nonzero(entries.len().saturating_sub(LISTED_MAX), |n| format!(" and {n} more"))
+    Text::join(listed, ", ") + phrase_if_nonzero(entries.len().saturating_sub(LISTED_MAX), |n| format!(" and {n} more"))
 }
 
 /// Describes how `value` was known: `client 4 on n2 wrote 1131 to k2 (acknowledged at 0.003 s)`.
-fn describe_evidence(case: &ErasedCase<'_>, id: usize, value: &Value) -> String {
+fn describe_evidence(case: &ErasedCase<'_>, id: usize, value: &Value) -> Text {
     let operation = &case.operations[id];
     let who = describe_client(operation);
     let key = case.describe_key();
     let when = moment(operation.completed_ns.unwrap_or(operation.invoked_ns));
     match class_of(case, id) {
-        Some(class) if class.made() == Some(value) => format!("{who} wrote {value} to {key} (acknowledged at {when})"),
-        Some(Class::Update { .. }) => format!("{who} found {value} in {key} with a compare-and-set at {when}"),
-        _ => format!("{who} read {value} from {key} at {when}"),
+        Some(class) if class.made() == Some(value) => text!("{who} wrote {value} to {key} (acknowledged at {when})"),
+        Some(Class::Update { .. }) => text!("{who} found {value} in {key} with a compare-and-set at {when}"),
+        _ => text!("{who} read {value} from {key} at {when}"),
     }
 }
 
@@ -275,37 +278,37 @@ fn same_value_of_other_type(case: &ErasedCase<'_>, value: &Value) -> Option<Valu
     written.into_iter().find(looks_alike)
 }
 
-fn format_with_type(value: &Value) -> String {
+fn format_with_type(value: &Value) -> Text {
     match value {
-        Value::Int(_) => format!("the number {value}"),
-        Value::Text(_) => format!("the string {value}"),
-        Value::Literal(text) if text.starts_with(':') => format!("the keyword {value}"),
-        _ => value.to_string(),
+        Value::Int(_) => text!("the number {value}"),
+        Value::Text(_) => text!("the string {value}"),
+        Value::Literal(text) if text.starts_with(':') => text!("the keyword {value}"),
+        _ => text!("{value}"),
     }
 }
 
 /// Describes how an observed value relates to one that no client wrote.
-fn describe_phantom_origin(observed: &Value, is_part: bool, value: &Value) -> String {
+fn describe_phantom_origin(observed: &Value, is_part: bool, value: &Value) -> Text {
     match value {
-        _ if observed == value => String::new(),
-        Value::Text(part) if is_part => format!(", which contains {part:?}"),
-        _ if is_part => format!(", which contains {value}"),
-        _ => format!(", which can only derive from {value}"),
+        _ if observed == value => Text::default(),
+        Value::Text(part) if is_part => text!(", which contains {}", Text::data(format_args!("{part:?}"))),
+        _ if is_part => text!(", which contains {value}"),
+        _ => text!(", which can only derive from {value}"),
     }
 }
 
 /// Returns a sentence on how the first value of `branch` derives from the last one, the old value, if they differ.
-fn describe_derivation(branch: &[Value], new: &Value) -> String {
+fn describe_derivation(branch: &[Value], new: &Value) -> Text {
     let [observed, between @ .., old] = branch else {
-        return String::new();
+        return Text::default();
     };
-    let steps = between.iter().rev().join(", ");
+    let steps = Text::join(between.iter().rev(), ", ");
     let way = phrase_if_nonzero(between.len(), |_| format!(" (through {steps})"));
-    format!(" The value {observed} derives from {old}{way}, which {new} had already replaced.")
+    text!(" The value {observed} derives from {old}{way}, which {new} had already replaced.")
 }
 
 /// Describes an operation with its time: `client 0 on n1 read 1844 from k2 at 36.481 s`.
-fn describe_operation(case: &ErasedCase<'_>, id: usize) -> String {
+fn describe_operation(case: &ErasedCase<'_>, id: usize) -> Text {
     let operation = &case.operations[id];
     let who = describe_client(operation);
     let when = moment(operation.invoked_ns);
@@ -317,18 +320,18 @@ fn describe_operation(case: &ErasedCase<'_>, id: usize) -> String {
         .map(|(op, ret)| (Erased::class(&op, None), Erased::class(&op, ret.as_ref())))
     {
         Ok((Class::Update { .. }, Class::Read(Some(value)))) => {
-            format!("{who} found {value} in {key} with a compare-and-set at {when}")
+            text!("{who} found {value} in {key} with a compare-and-set at {when}")
         }
-        Ok((_, Class::Read(Some(value)))) => format!("{who} read {value} from {key} at {when}"),
+        Ok((_, Class::Read(Some(value)))) => text!("{who} read {value} from {key} at {when}"),
         Ok((_, Class::Update { from, to })) if is_open => {
-            format!("{who} changed {key} from {from} to {to} at {when} (never acknowledged, but later observed)")
+            text!("{who} changed {key} from {from} to {to} at {when} (never acknowledged, but later observed)")
         }
-        Ok((_, Class::Update { from, to })) => format!("{who} changed {key} from {from} to {to} at {when}"),
+        Ok((_, Class::Update { from, to })) => text!("{who} changed {key} from {from} to {to} at {when}"),
         Ok((_, Class::Write(value))) if is_open => {
-            format!("{who} wrote {value} to {key} at {when} (never acknowledged, but later observed)")
+            text!("{who} wrote {value} to {key} at {when} (never acknowledged, but later observed)")
         }
-        Ok((_, Class::Write(value))) => format!("{who} wrote {value} to {key} at {when}"),
-        _ => format!("{who} ran {} at {when}", case.reader.label(operation)),
+        Ok((_, Class::Write(value))) => text!("{who} wrote {value} to {key} at {when}"),
+        _ => text!("{who} ran {} at {when}", case.reader.label(operation)),
     }
 }
 
@@ -352,11 +355,4 @@ fn format_time_between(early: &Operation, late: &Operation) -> String {
         ns if ns >= 10_000_000 => format!("{} ms", (ns + 500_000) / 1_000_000),
         ns => format!("{:.3} ms", ns as f64 / 1e6),
     }
-}
-
-pub(crate) fn capitalize(text: &str) -> String {
-    let mut chars = text.chars();
-    chars
-        .next()
-        .map_or_else(String::new, |first| first.to_uppercase().chain(chars).collect())
 }

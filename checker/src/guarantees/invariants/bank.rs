@@ -19,10 +19,10 @@ use std::collections::BTreeMap;
 
 use tribunal_history::text::plural;
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Ending, NodeId, Operation, Value};
+use tribunal_history::{AnomalyClass, Ending, NodeId, Operation, Value, text};
 
 use super::{Invariant, InvariantResults};
-use crate::explanations::explain::{capitalize, describe_client};
+use crate::explanations::explain::describe_client;
 use crate::spec::{Fields, ParseOperation};
 
 /// The invariant of the bank workload.
@@ -75,7 +75,7 @@ impl Invariant for Bank {
 fn check_initially_empty<'a>(reads: &[(&'a Operation, Accounts)], found: &mut InvariantResults<'a>) {
     found.holds.push("every read shows the same total, 0".to_owned());
     for (read, accounts) in reads.iter().filter(|(_, accounts)| accounts.total != 0) {
-        let sentence = format!(
+        let sentence = text!(
             "The balances that {} read at {} add up to {}, but the accounts start empty, so the total must be 0. \
              Either the read mixed several states, or a transfer was only partly applied.",
             describe_client(read),
@@ -98,9 +98,9 @@ fn check_initially_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut I
                 NodeId::UNKNOWN => "",
                 _ => " Negative balances are allowed only if the accounts start empty, with a total of 0.",
             };
-            let who = capitalize(&describe_client(read));
+            let who = describe_client(read).capitalized();
             let when = moment(read.invoked_ns);
-            let sentence = format!("{who} read the accounts at {when} and found that {invalid}.{rule}");
+            let sentence = text!("{who} read the accounts at {when} and found that {invalid}.{rule}");
             found.record_violation(AnomalyClass::WrongAnswer, &[read], sentence);
         }
     }
@@ -117,13 +117,13 @@ fn check_initially_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut I
         let when = moment(read.invoked_ns);
         let other_when = moment(other.invoked_ns);
         let sentence = match accounts.count {
-            0 => format!(
+            0 => text!(
                 "{} read no accounts at {when}, but {} read {} at {other_when}.",
-                capitalize(&describe_client(read)),
+                describe_client(read).capitalized(),
                 describe_client(other),
                 plural(others.count, "account")
             ),
-            _ => format!(
+            _ => text!(
                 "The balances that {} read at {when} add up to {}, but those that {} read at {other_when} add up \
                  to {kept}. Transfers do not change the total, so either a read mixed several states, or a \
                  transfer was only partly applied.",

@@ -13,10 +13,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Ending, Operation, Value};
+use tribunal_history::{AnomalyClass, Ending, Operation, Value, text};
 
 use super::{Invariant, InvariantResults};
-use crate::explanations::explain::{capitalize, describe_client};
+use crate::explanations::explain::describe_client;
 use crate::spec::{Fields, ParseOperation};
 
 /// The invariant of the causal-reverse workload.
@@ -76,13 +76,13 @@ fn find_reversed_inserts<'a>(
 ) {
     let mut last: Option<(&Value, &'a Operation)> = None;
     for value in seen {
-        let who = capitalize(&describe_client(read));
+        let who = describe_client(read).capitalized();
         let when = moment(read.invoked_ns);
         match writes.get(value) {
             Some(write) if write.ending == Ending::Fail => found.record_violation(
                 AnomalyClass::FailedTookEffect,
                 &[write, read],
-                format!(
+                text!(
                     "{who} read {value} at {when}, although the write of that value by {} had definitely failed.",
                     describe_client(write)
                 ),
@@ -95,7 +95,7 @@ fn find_reversed_inserts<'a>(
             _ => found.record_violation(
                 AnomalyClass::PhantomValue,
                 &[read],
-                format!("{who} read {value} at {when}, but no client had tried to write it by then."),
+                text!("{who} read {value} at {when}, but no client had tried to write it by then."),
             ),
         }
     }
@@ -119,10 +119,10 @@ fn find_reversed_inserts<'a>(
         found.record_violation(
             AnomalyClass::GSingleRealtime,
             &[write, last, read],
-            format!(
+            text!(
                 "{} saw {value} but not {missing} at {}, although the write of {missing} was acknowledged to {} \
                  at {}, before {} started to write {value} at {}.",
-                capitalize(&describe_client(read)),
+                describe_client(read).capitalized(),
                 moment(read.invoked_ns),
                 describe_client(write),
                 moment(write.completed_ns.unwrap_or(write.invoked_ns)),

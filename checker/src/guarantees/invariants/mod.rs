@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use itertools::Itertools;
 use tribunal_history::operation::pair;
 use tribunal_history::text::plural;
-use tribunal_history::{AnomalyClass, Event, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Event, Operation, Outcome, Text, Value};
 
 use crate::consistency::Consistency;
 use crate::explanations::explain::{Anomaly, labelled};
@@ -57,7 +57,7 @@ pub(crate) struct InvariantResults<'a> {
 
 impl<'a> InvariantResults<'a> {
     /// Records that these operations contradict each other.
-    pub(crate) fn record_violation(&mut self, class: AnomalyClass, operations: &[&'a Operation], sentence: String) {
+    pub(crate) fn record_violation(&mut self, class: AnomalyClass, operations: &[&'a Operation], sentence: Text) {
         let index = |one: &&Operation| self.operations.partition_point(|other| other.invoked < one.invoked);
         let anomaly = Anomaly::new(class, operations.iter().map(index), sentence);
         self.violations.push(anomaly.with_key(self.key).with_confirmation(true));

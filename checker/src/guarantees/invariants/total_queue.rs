@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 use tribunal_history::text::plural;
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value};
+use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value, text};
 
 use super::{Invariant, InvariantResults};
 use crate::explanations::explain::{Anomaly, describe_client};
@@ -107,7 +107,7 @@ impl Invariant for TotalQueue {
                     None => (AnomalyClass::PhantomValue, "but no client enqueued it"),
                 };
                 let shown: Vec<&'a Operation> = ins.first().into_iter().chain([out]).copied().collect();
-                let sentence = format!(
+                let sentence = text!(
                     "The queue returned {value} to {} at {}, {why}.",
                     describe_client(out),
                     moment(out.invoked_ns)
@@ -146,7 +146,7 @@ impl Invariant for TotalQueue {
             found.record_violation(
                 AnomalyClass::LostWrite,
                 &[enqueue, drain],
-                format!(
+                text!(
                     "The value {value} was enqueued by {} and acknowledged at {}, but it was never dequeued, and \
                      the drain by {} at {} did not return it.",
                     describe_client(enqueue),

@@ -8,7 +8,7 @@
 
 use itertools::Itertools as _;
 use tribunal_history::text::grouped;
-use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value, text};
 
 use super::replicas::{self, FinalReadViolation, ReplicatedObject};
 use super::{Guarantee, History, Violations, precedes, written_value};
@@ -97,7 +97,7 @@ impl ReplicatedObject for Counter {
                     AnomalyClass::PhantomValue
                 };
                 return found.add(class, &[read], || {
-                    format!(
+                    text!(
                         "{} {sum}, but no subset of the additions sent by then has that sum.",
                         history.describe_read_result(read)
                     )
@@ -128,7 +128,7 @@ impl ReplicatedObject for Counter {
             (possible.contains(sum) && !sums.contains(sum)).then(|| FinalReadViolation {
                 class: AnomalyClass::LostWrite,
                 operations: vec![read],
-                sentence: format!(
+                sentence: text!(
                     "The {} returned {sum}, but the additions sum to {sums}.",
                     history.describe_final_read(read)
                 ),

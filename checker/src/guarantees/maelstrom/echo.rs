@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `echo` | `{"value":"text"}` | the same value, alone or as `{"echo":"text"}` |
 
-use tribunal_history::{AnomalyClass, Outcome};
+use tribunal_history::{AnomalyClass, Outcome, text};
 
 use super::{Guarantee, History, Violations};
 use crate::spec::fields::abbreviate_value;
@@ -29,7 +29,7 @@ impl Guarantee for Echo {
             if echo.output != *sent && echoed != Some(sent) {
                 found.add(AnomalyClass::WrongAnswer, &[echo], || {
                     let returned = abbreviate_value(echoed.unwrap_or(&echo.output));
-                    format!(
+                    text!(
                         "A request {} sent {}, but the node echoed {returned}.",
                         history.describe_location(echo),
                         abbreviate_value(sent)

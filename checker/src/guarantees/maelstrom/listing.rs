@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use tribunal_history::text::plural;
-use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value, text};
 
 use super::{Guarantee, History, NO_WRITES, Violations};
 use crate::spec::fields::abbreviate_value;
@@ -93,29 +93,29 @@ impl<'a> ElementOperations<'a> {
     /// Reports the first read that contradicts the element's other operations. `reads` are in order of invocation.
     fn check_reads(&self, history: &History<'a>, value: &Value, reads: &[&'a Operation], found: &mut Violations<'a>) {
         let listings = || self.listed_by.iter().map(|index| reads[*index]);
-        let mut report = |class, operations: &[&'a Operation], read: &Operation, text: &str| {
-            let sentence = || {
-                format!(
-                    "A listing {} {}.",
-                    history.describe_location(read),
-                    text.replace("{}", &abbreviate_value(value))
-                )
-            };
+        let mut report = |class, operations: &[&'a Operation], read: &Operation, (verb, rest): (&str, &str)| {
+            let value = abbreviate_value(value);
+            let sentence = || text!("A listing {} {verb} {value}{rest}.", history.describe_location(read));
             found.add(class, operations, sentence);
         };
         if let Some(pair) = self.listed_by.windows(2).find(|pair| pair[0] == pair[1]) {
             let read = reads[pair[0]];
-            return report(AnomalyClass::DuplicateElements, &[read], read, "has {} more than once");
+            return report(
+                AnomalyClass::DuplicateElements,
+                &[read],
+                read,
+                ("has", " more than once"),
+            );
         }
         let first = listings().min_by_key(|read| read.completed);
         match (first, self.add) {
             (Some(read), add) if add.is_none_or(|add| precedes(read, add)) => {
-                let text = "has {}, which no client had written";
-                return report(AnomalyClass::PhantomValue, &[read], read, text);
+                let what = ("has", ", which no client had written");
+                return report(AnomalyClass::PhantomValue, &[read], read, what);
             }
             (Some(read), Some(add)) if add.ending == Ending::Fail => {
-                let text = "has {}, although writing it had definitely failed";
-                return report(AnomalyClass::FailedTookEffect, &[add, read], read, text);
+                let what = ("has", ", although writing it had definitely failed");
+                return report(AnomalyClass::FailedTookEffect, &[add, read], read, what);
             }
             _ => {}
         }
@@ -135,15 +135,21 @@ impl<'a> ElementOperations<'a> {
                 continue;
             }
             if remove.is_none_or(|remove| precedes(read, remove)) {
-                let (class, text) = match self.listed_by.last().is_some_and(|last| *last > index) {
-                    true => (AnomalyClass::StaleRead, "lacks {}, which existed before and after it"),
-                    false if self.remove.is_some() => (AnomalyClass::StaleRead, "lacks {}, which existed by then"),
+                let (class, what) = match self.listed_by.last().is_some_and(|last| *last > index) {
+                    true => (
+                        AnomalyClass::StaleRead,
+                        ("lacks", ", which existed before and after it"),
+                    ),
+                    false if self.remove.is_some() => (AnomalyClass::StaleRead, ("lacks", ", which existed by then")),
                     false => (
                         AnomalyClass::LostWrite,
-                        "lacks {}, which existed by then and was never deleted. No later listing has it",
+                        (
+                            "lacks",
+                            ", which existed by then and was never deleted. No later listing has it",
+                        ),
                     ),
                 };
-                return report(class, &[present, read], read, text);
+                return report(class, &[present, read], read, what);
             }
             gone = gone.filter(|gone| gone.completed < read.completed).or(Some(read));
         }
@@ -156,7 +162,7 @@ impl<'a> ElementOperations<'a> {
                 AnomalyClass::StaleRead,
                 operations,
                 read,
-                "has {}, which had been deleted",
+                ("has", ", which had been deleted"),
             );
         }
     }

@@ -13,10 +13,12 @@ use std::collections::BTreeMap;
 use itertools::Itertools as _;
 use tribunal_history::operation::pair;
 use tribunal_history::text::plural;
-use tribunal_history::{AnomalyClass, Ending, Event, NodeId, Operation, Outcome, Phase, ProcessId, Seq, Value};
+use tribunal_history::{
+    AnomalyClass, Ending, Event, NodeId, Operation, Outcome, Phase, ProcessId, Seq, Text, Value, text,
+};
 
 use crate::consistency::Consistency;
-use crate::explanations::explain::{Anomaly, capitalize, describe_client, labelled};
+use crate::explanations::explain::{Anomaly, describe_client, labelled};
 use crate::spec::ParseOperation;
 use crate::spec::fields::{describe_with_result, key_in_sentence, operation_key};
 use crate::support::budget::Budget;
@@ -124,24 +126,21 @@ impl<'a> History<'a> {
     }
 
     /// Names the node of an operation, or its client if the history does not record nodes.
-    fn node_or_client_name(&self, operation: &Operation) -> String {
+    fn node_or_client_name(&self, operation: &Operation) -> Text {
         match self.has_nodes {
-            true => operation.node.to_string(),
+            true => text!("{}", operation.node),
             false => describe_client(operation),
         }
     }
 
     /// Like [`Self::node_or_client_name`], for the start of a sentence.
-    fn sentence_subject(&self, operation: &Operation) -> String {
-        match self.has_nodes {
-            true => self.node_or_client_name(operation),
-            false => capitalize(&self.node_or_client_name(operation)),
-        }
+    fn sentence_subject(&self, operation: &Operation) -> Text {
+        self.node_or_client_name(operation).capitalized()
     }
 
     /// Says where an operation ran: `on n2`, or `by client 3`.
-    fn describe_location(&self, operation: &Operation) -> String {
-        format!(
+    fn describe_location(&self, operation: &Operation) -> Text {
+        text!(
             "{} {}",
             if self.has_nodes { "on" } else { "by" },
             self.node_or_client_name(operation)
@@ -149,8 +148,8 @@ impl<'a> History<'a> {
     }
 
     /// Starts a sentence about the result of a read.
-    fn describe_read_result(&self, read: &Operation) -> String {
-        format!(
+    fn describe_read_result(&self, read: &Operation) -> Text {
+        text!(
             "{} {}",
             self.sentence_subject(read),
             if self.has_nodes { "returned" } else { "received" }
@@ -158,8 +157,8 @@ impl<'a> History<'a> {
     }
 
     /// Starts a sentence about the value of a successful write.
-    fn describe_acknowledged_write(&self, write: &Operation) -> String {
-        format!(
+    fn describe_acknowledged_write(&self, write: &Operation) -> Text {
+        text!(
             "{} {}",
             self.sentence_subject(write),
             if self.has_nodes {
@@ -171,12 +170,12 @@ impl<'a> History<'a> {
     }
 
     /// Describes a final read: `final read on n2`, `final read of key 7 by client 3`.
-    fn describe_final_read(&self, read: &Operation) -> String {
+    fn describe_final_read(&self, read: &Operation) -> Text {
         let of = match self.key {
-            "" => String::new(),
-            key => format!(" of {}", key_in_sentence(key)),
+            "" => Text::default(),
+            key => text!(" of {}", key_in_sentence(key)),
         };
-        format!("final read{of} {}", self.describe_location(read))
+        text!("final read{of} {}", self.describe_location(read))
     }
 
     fn operations_with_function(&self, function: &'static str) -> impl DoubleEndedIterator<Item = &'a Operation> {
@@ -297,7 +296,7 @@ fn impossible_source_violation(write: Option<&Operation>, read: &Operation) -> O
 }
 
 /// Returns the anomaly that some of the `operations` show.
-fn build_anomaly(operations: &[Operation], class: AnomalyClass, shown: &[&Operation], sentence: String) -> Anomaly {
+fn build_anomaly(operations: &[Operation], class: AnomalyClass, shown: &[&Operation], sentence: Text) -> Anomaly {
     let index = |one: &&Operation| operations.partition_point(|other| other.invoked < one.invoked);
     Anomaly::new(class, shown.iter().map(index), sentence)
 }
@@ -359,7 +358,7 @@ fn check_objects<'a, G: Guarantee>(
 #[derive(Default)]
 pub(crate) struct Violations<'a> {
     /// The first few of each class, with their operations and sentences.
-    shown: Vec<(AnomalyClass, Vec<&'a Operation>, String)>,
+    shown: Vec<(AnomalyClass, Vec<&'a Operation>, Text)>,
     counts: BTreeMap<&'static str, usize>,
     /// The part of the history in which a violation would not have shown.
     unchecked: Option<String>,
@@ -370,7 +369,7 @@ impl<'a> Violations<'a> {
         self.counts.values().sum()
     }
 
-    fn add(&mut self, class: AnomalyClass, operations: &[&'a Operation], sentence: impl FnOnce() -> String) {
+    fn add(&mut self, class: AnomalyClass, operations: &[&'a Operation], sentence: impl FnOnce() -> Text) {
         let count = self.counts.entry(class.title()).or_default();
         *count += 1;
         if *count <= FINDINGS_OF_CLASS_MAX {
@@ -407,7 +406,7 @@ pub(crate) fn check_guarantee<G: Guarantee>(events: &[Event], options: &Options)
     let counted = HistoryVerdict::from_counts(G::NAME, Consistency::Invariant, &operations);
     let mut verdict = HistoryVerdict {
         outcome,
-        detail,
+        detail: detail.into(),
         reads: operations.iter().filter(has_result).count(),
         engine: "invariant".to_owned(),
         findings: findings.collect(),

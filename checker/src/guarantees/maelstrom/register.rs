@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools as _;
 use tribunal_history::text::grouped;
-use tribunal_history::{AnomalyClass, Ending, Operation, ProcessId, Value};
+use tribunal_history::{AnomalyClass, Ending, Operation, ProcessId, Value, text};
 
 use super::replicas::{FinalReadViolation, ReplicatedObject};
 use super::{History, Violations, impossible_source_violation, is_read, may_have_written, precedes, written_value};
@@ -42,7 +42,7 @@ impl ReplicatedObject for Register {
             if let Some((class, why)) = impossible_source_violation(write, read) {
                 let shown = write.into_iter().chain([read]).collect_vec();
                 return found.add(class, &shown, || {
-                    format!(
+                    text!(
                         "{} {}{why}.",
                         history.describe_read_result(read),
                         abbreviate_value(&read.output)
@@ -97,10 +97,10 @@ fn find_superseding_write<'a>(history: &History<'a>, read: &'a Operation) -> Opt
     })?;
 
     let held = match value {
-        Value::Null => "no value".to_owned(),
-        value => format!("{}, which that write had replaced", abbreviate_value(value)),
+        Value::Null => "no value".into(),
+        value => text!("{}, which that write had replaced", abbreviate_value(value)),
     };
-    let acknowledged = format!(
+    let acknowledged = text!(
         "{} the value {}",
         history.describe_acknowledged_write(newer),
         abbreviate_value(written_value(newer))
@@ -113,7 +113,7 @@ fn find_superseding_write<'a>(history: &History<'a>, read: &'a Operation) -> Opt
             .into_iter()
             .chain([newer, read])
             .collect(),
-        sentence: format!(
+        sentence: text!(
             "{acknowledged}, but the {} returned {held}.",
             history.describe_final_read(read)
         ),

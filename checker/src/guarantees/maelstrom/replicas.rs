@@ -7,7 +7,7 @@
 use std::marker::PhantomData;
 
 use itertools::Itertools as _;
-use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Seq};
+use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Seq, Text, text};
 
 use super::{FinalRead, Guarantee, History, NO_WRITES, Violations, is_read};
 use crate::spec::ParseOperation;
@@ -20,7 +20,7 @@ pub(crate) const EVENTUAL: (&str, &str) = ("eventual", "Eventually consistent");
 pub(crate) struct FinalReadViolation<'a> {
     pub class: AnomalyClass,
     pub operations: Vec<&'a Operation>,
-    pub sentence: String,
+    pub sentence: Text,
 }
 
 /// A kind of object with replicas.
@@ -149,7 +149,7 @@ fn find_convergence_violation<'a, R: ReplicatedObject>(
     };
 
     let [one, two] = [first, other].map(|read| {
-        format!(
+        text!(
             "the {} returned {}",
             history.describe_final_read(read),
             abbreviate_value(&read.output)
@@ -158,10 +158,10 @@ fn find_convergence_violation<'a, R: ReplicatedObject>(
     let mut divergence = FinalReadViolation {
         class: AnomalyClass::MembersDiffer,
         operations: vec![first, other],
-        sentence: format!("The replicas did not converge after the last write: {one}, but {two}."),
+        sentence: text!("The replicas did not converge after the last write: {one}, but {two}."),
     };
     if let Some(loss) = loss {
-        divergence.sentence += &format!(" {}", loss.sentence);
+        divergence.sentence += &text!(" {}", loss.sentence);
         divergence.operations.extend(loss.operations);
     }
     Some(divergence)

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
 use tribunal_history::text::grouped;
-use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value, text};
 
 use super::replicas::{self, FinalReadViolation, ReplicatedObject};
 use super::{Guarantee, History, Violations, impossible_source_violation, written_value};
@@ -111,7 +111,7 @@ impl ReplicatedObject for Set {
                 {
                     let shown = add.into_iter().chain([read]).collect_vec();
                     found.add(class, &shown, || {
-                        format!(
+                        text!(
                             "{} {} {}{why}.",
                             history.describe_read_result(read),
                             element_noun(history),
@@ -133,7 +133,7 @@ impl ReplicatedObject for Set {
                 .filter(|(element, add)| super::precedes(add, read) && !seen.contains(element));
             let &(element, add) = lost.next()?;
 
-            let sentence = format!(
+            let sentence = text!(
                 "{} {noun} {}, but the {} does not contain it. That read is missing {} of {} acknowledged {noun}s.",
                 history.describe_acknowledged_write(add),
                 abbreviate_value(element),

@@ -7,10 +7,10 @@ use std::collections::HashSet;
 
 use tribunal_history::operation::pair;
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Event, Outcome, Value};
+use tribunal_history::{AnomalyClass, Event, Outcome, Value, text};
 
 use crate::consistency::Consistency;
-use crate::explanations::explain::{Anomaly, capitalize, describe_client, to_drawn_operation};
+use crate::explanations::explain::{Anomaly, describe_client, to_drawn_operation};
 use crate::guarantees::objects::check_objects;
 use crate::spec::Set;
 use crate::spec::erased::reader;
@@ -34,9 +34,9 @@ pub(crate) fn check_set_history(events: &[Event], options: &Options) -> Result<H
     let Some((index, operation, element)) = duplicate else {
         return Ok(verdict);
     };
-    let who = capitalize(&describe_client(operation));
+    let who = describe_client(operation).capitalized();
     let at = moment(operation.invoked_ns);
-    let sentence = format!("{who} read the set at {at} and found {element} in it more than once.");
+    let sentence = text!("{who} read the set at {at} and found {element} in it more than once.");
     let key = operation.input.get("key").and_then(Value::as_text);
     let anomaly = Anomaly::new(AnomalyClass::DuplicateElements, [index], sentence)
         .with_key(key)

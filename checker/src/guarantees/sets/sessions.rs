@@ -15,11 +15,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use itertools::Itertools as _;
 use tribunal_history::operation::pair;
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, ProcessId, Value};
+use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, ProcessId, Value, text};
 
 use crate::consistency::Consistency::{self, MonotonicReads, MonotonicWrites, ReadYourWrites, WritesFollowReads};
 use crate::engines::entries::parse_erased_entries;
-use crate::explanations::explain::{Anomaly, capitalize, describe_client, to_drawn_operation};
+use crate::explanations::explain::{Anomaly, describe_client, to_drawn_operation};
 use crate::guarantees::maelstrom::find_phantom_elements;
 use crate::guarantees::weaker::{first_undecided_key, untested_reason};
 use crate::spec::erased::reader;
@@ -169,17 +169,17 @@ fn find_violation(operations: &[IndexedOperation<'_>], model: Consistency) -> Op
             latest.into_iter().find_map(|(process, later)| {
             let mut required = sessions[&process].list.iter().take_while(|(_, by)| by.id < later.id);
             let (element, earlier) = required.find(|(element, _)| !present.contains(element))?;
-            let who = capitalize(&describe_client(earlier.op));
+            let who = describe_client(earlier.op).capitalized();
             let verb = if lists_reads { "read" } else { "added" };
             let first = moment(earlier.op.invoked_ns);
             let at = moment(read.op.invoked_ns);
             let sentence = match later.op.input.get("value").filter(|_| later.id != read.id) {
-                Some(next) => format!(
+                Some(next) => text!(
                     "{who} {verb} {element} at {first} and then added {next}, but the read by {} at {at} has {next} \
                      without {element}.",
                     describe_client(read.op)
                 ),
-                None => format!("{who} {verb} {element} at {first}, but its read at {at} does not have it."),
+                None => text!("{who} {verb} {element} at {first}, but its read at {at} does not have it."),
             };
             Some(Anomaly::new(AnomalyClass::SessionGuarantee, [earlier.id, later.id, read.id], sentence))
         })

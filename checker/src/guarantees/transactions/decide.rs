@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools;
 use tribunal_history::text::{grouped, listed, plural};
-use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
+use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, text};
 
 use super::certificate;
 use super::cycles::{self, Cycle, ReportedAnomaly, view_for_model};
@@ -413,13 +413,13 @@ impl<'a> TransactionCheck<'a, '_> {
             partitions: self.parsed.keys.len(),
             reads,
             engine: "dependencies".to_owned(),
-            detail: format!(
-                "{} on {} ({reads} of committed state, {} indeterminate, {} failed)",
+            detail: text!(
+                "{} on {} ({} of committed state, {} indeterminate, {} failed)",
                 plural(self.operations.len(), "transaction"),
                 verdict::format_key_count(self.parsed.keys.len()),
+                plural(reads, "read"),
                 grouped(counted.indeterminate),
-                grouped(counted.failed),
-                reads = plural(reads, "read")
+                grouped(counted.failed)
             ),
             ..counted
         }

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use itertools::Itertools;
 use tribunal_history::text::plural;
-use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Operation, Value};
+use tribunal_history::time::{Label, moment};
+use tribunal_history::{AnomalyClass, Operation, Text, Value, text};
 
 use super::parse::{ObjectKind, Transactions};
 use crate::consistency::Consistency;
@@ -23,7 +22,7 @@ pub(super) struct DirectAnomaly {
     /// The transactions that show it, as indexes into the operations.
     pub operations: Vec<u32>,
     /// A description for people.
-    pub sentence: String,
+    pub sentence: Text,
 }
 
 /// All such anomalies: the first few of each class, and their number.
@@ -62,7 +61,7 @@ impl<'p> DirectAnomalies<'p> {
     }
 
     /// Adds an anomaly.
-    pub(super) fn add(&mut self, class: AnomalyClass, key: u32, operations: &[u32], sentence: impl FnOnce() -> String) {
+    pub(super) fn add(&mut self, class: AnomalyClass, key: u32, operations: &[u32], sentence: impl FnOnce() -> Text) {
         let mut models = Consistency::OF_TRANSACTIONS.into_iter();
         let weakest = models.find(|model| model.forbids(class));
         self.add_with_weakest_model(
@@ -75,7 +74,7 @@ impl<'p> DirectAnomalies<'p> {
 
     /// Adds a read that contradicts the order of a transaction's own steps: it misses an earlier write of the same
     /// transaction, or shows a later one. Read committed allows two reads to differ, but not this (Adya 1999).
-    pub(super) fn add_own_write_anomaly(&mut self, key: u32, operations: &[u32], sentence: impl FnOnce() -> String) {
+    pub(super) fn add_own_write_anomaly(&mut self, key: u32, operations: &[u32], sentence: impl FnOnce() -> Text) {
         self.add_with_weakest_model(
             (AnomalyClass::Internal, Consistency::ReadCommitted),
             key,
@@ -85,9 +84,9 @@ impl<'p> DirectAnomalies<'p> {
     }
 
     /// Like [`Self::add_own_write_anomaly`], for a read by that same transaction. The sentence goes on as in [`Self::add_read_anomaly`].
-    pub(super) fn add_internal_read_anomaly(&mut self, key: u32, reader: u32, rest: impl FnOnce() -> String) {
+    pub(super) fn add_internal_read_anomaly(&mut self, key: u32, reader: u32, rest: impl FnOnce() -> Text) {
         let parsed = self.parsed;
-        self.add_own_write_anomaly(key, &[reader], || describe_read(parsed, reader, key, &rest()));
+        self.add_own_write_anomaly(key, &[reader], || describe_read(parsed, reader, key, rest()));
     }
 
     fn add_with_weakest_model(
@@ -95,7 +94,7 @@ impl<'p> DirectAnomalies<'p> {
         (class, weakest): (AnomalyClass, Consistency),
         key: u32,
         operations: &[u32],
-        sentence: impl FnOnce() -> String,
+        sentence: impl FnOnce() -> Text,
     ) {
         let count = self.counts.entry((class, weakest)).or_insert(0);
         *count += 1;
@@ -116,20 +115,20 @@ impl<'p> DirectAnomalies<'p> {
         class: AnomalyClass,
         key: u32,
         operations: &[u32],
-        rest: impl FnOnce() -> String,
+        rest: impl FnOnce() -> Text,
     ) {
         let parsed = self.parsed;
         let reader = operations[operations.len() - 1];
-        self.add(class, key, operations, || describe_read(parsed, reader, key, &rest()));
+        self.add(class, key, operations, || describe_read(parsed, reader, key, rest()));
     }
 
     /// Adds a lost update if several `operations` read the same `state` of a key and then changed it.
-    pub(super) fn add_lost_update(&mut self, key: u32, operations: &[u32], state: impl FnOnce() -> String) {
+    pub(super) fn add_lost_update(&mut self, key: u32, operations: &[u32], state: impl FnOnce() -> Text) {
         let (parsed, &[one, other, ..]) = (self.parsed, operations) else {
             return;
         };
         self.add(AnomalyClass::LostUpdate, key, &[one, other], || {
-            let both = format!(
+            let both = text!(
                 "{} and {} both",
                 describe_capitalized(parsed, one),
                 describe_transaction(parsed, other)
@@ -143,13 +142,13 @@ impl<'p> DirectAnomalies<'p> {
             let more = phrase_if_nonzero(operations.len() - 2, |n| {
                 format!(" So did {n}.", n = plural(n, "other transaction"))
             });
-            format!("{both} read {name} as {state} and then {did} to it, so neither saw the other's write.{more}")
+            text!("{both} read {name} as {state} and then {did} to it, so neither saw the other's write.{more}")
         });
     }
 }
 
-fn describe_read(parsed: &Transactions<'_>, reader: u32, key: u32, rest: &str) -> String {
-    format!(
+fn describe_read(parsed: &Transactions<'_>, reader: u32, key: u32, rest: Text) -> Text {
+    text!(
         "{} read {} {rest}.",
         describe_capitalized(parsed, reader),
         parsed.keys[key as usize]
@@ -157,53 +156,44 @@ fn describe_read(parsed: &Transactions<'_>, reader: u32, key: u32, rest: &str) -
 }
 
 /// Describes a transaction for people.
-pub(super) fn describe_transaction(parsed: &Transactions<'_>, operation: u32) -> String {
+pub(super) fn describe_transaction(parsed: &Transactions<'_>, operation: u32) -> Text {
     let operation = &parsed.operations[operation as usize];
-    match transaction_number_label(operation) {
-        Some(number) => format!("{number} by {}", describe_client(operation)),
-        None => format!(
-            "the transaction by {} {}",
-            describe_client(operation),
-            describe_position(operation)
-        ),
+    let client = describe_client(operation);
+    match Label::of(operation.invoked_ns) {
+        Some(Label::Transaction) => text!("{} by {client}", moment(operation.invoked_ns)),
+        _ => text!("the {} by {client} {}", parsed.noun, describe_position(operation)),
     }
-}
-
-/// Returns `transaction 17`, if the history has such numbers in place of times.
-fn transaction_number_label(operation: &Operation) -> Option<String> {
-    Some(moment(operation.invoked_ns)).filter(|moment| moment.starts_with("transaction"))
 }
 
 /// Says when a transaction began or, if the history has no times, where its file has it.
 pub(super) fn describe_position(operation: &Operation) -> String {
     let moment = moment(operation.invoked_ns);
-    match moment.split(' ').next() {
-        Some("transaction") => format!("in {moment}"),
-        Some("line") => format!("on {moment}"),
+    match Label::of(operation.invoked_ns) {
+        Some(Label::Transaction) => format!("in {moment}"),
+        Some(Label::Line) => format!("on {moment}"),
         _ => format!("at {moment}"),
     }
 }
 
 /// Like [`describe_transaction`], for the beginning of a sentence.
-pub(super) fn describe_capitalized(parsed: &Transactions<'_>, operation: u32) -> String {
-    describe_transaction(parsed, operation).replacen('t', "T", 1)
+pub(super) fn describe_capitalized(parsed: &Transactions<'_>, operation: u32) -> Text {
+    describe_transaction(parsed, operation).capitalized()
 }
 
 /// Maximum number of list elements that are shown.
 pub(super) const ELEMENTS_MAX: usize = 8;
 
 /// Formats a value for people; of a long list, its end.
-pub(super) fn format_value(value: &Value) -> String {
+pub(super) fn format_value(value: &Value) -> Text {
     match value {
-        Value::Null => "nil".to_owned(),
-        Value::List(list) => format_list(list),
-        other => other.to_string(),
+        Value::List(list) => text!("[{}]", format_elements(list)),
+        other => text!("{other}"),
     }
 }
 
-/// Formats a list for people; of a long one, its end.
-pub(super) fn format_list(list: &[Value]) -> String {
+/// Formats the elements of a list for people; of a long one, the last ones.
+pub(super) fn format_elements(list: &[Value]) -> Text {
     let first = list.len().saturating_sub(ELEMENTS_MAX);
     let before = if first > 0 { "… " } else { "" };
-    format!("[{before}{}]", list[first..].iter().join(" "))
+    text!("{before}{}", Text::join(&list[first..], " "))
 }

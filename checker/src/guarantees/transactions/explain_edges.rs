@@ -5,7 +5,7 @@
 
 use tribunal_history::text::plural;
 use tribunal_history::time::moment;
-use tribunal_history::{Ending, Operation, Value};
+use tribunal_history::{Ending, Operation, Text, Value, text};
 
 use super::direct_anomalies::{describe_transaction, format_value};
 use super::graph::kind;
@@ -22,13 +22,13 @@ pub(super) struct EdgeExplainer<'a, 'p> {
 /// An explanation, and another transaction that it rests on, if there is one.
 pub(super) struct EdgeExplanation {
     /// The explanation for people.
-    pub words: String,
+    pub words: Text,
     /// Index of another transaction among the operations.
     pub shown_by: Option<u32>,
 }
 
 impl EdgeExplanation {
-    fn new(words: String) -> Self {
+    fn new(words: Text) -> Self {
         Self { words, shown_by: None }
     }
 }
@@ -87,13 +87,13 @@ impl<'a> EdgeExplainer<'a, '_> {
         let later = self.operation(to);
         if of & kind::PROCESS != 0 {
             let holds = earlier.process == later.process && completion_position(earlier) < later.invoked.0;
-            return holds.then(|| EdgeExplanation::new(format!("client {} ran {a} before {b}", earlier.process)));
+            return holds.then(|| EdgeExplanation::new(text!("client {} ran {a} before {b}", earlier.process)));
         }
         if of & kind::TIME != 0 {
             let end = earlier.completed_ns?;
             let begin = later.invoked_ns;
             return (completion_position(earlier) < later.invoked.0).then(|| {
-                EdgeExplanation::new(format!(
+                EdgeExplanation::new(text!(
                     "{a} completed at {}, before {b} started at {}",
                     moment(end),
                     moment(begin)
@@ -116,19 +116,19 @@ impl<'a> EdgeExplainer<'a, '_> {
                     true => "which ends with",
                     false => "with",
                 };
-                Some(EdgeExplanation::new(format!(
+                Some(EdgeExplanation::new(text!(
                     "{b} read {name} as {read}, {has} the {last} that {a} appended"
                 )))
             }),
             (ObjectKind::Lists, kind::RW) => self.reads(from, key).find_map(|read| {
                 let missed = self.writes(to, key).find(|value| !read.elements.contains(value))?;
-                Some(EdgeExplanation::new(format!(
+                Some(EdgeExplanation::new(text!(
                     "{a} read {name} as {read}, without the {missed} that {b} appended"
                 )))
             }),
             (ObjectKind::Registers, kind::WR) => self.reads(to, key).find_map(|read| {
                 let value = self.writes(from, key).find(|value| *value == read.value())?;
-                Some(EdgeExplanation::new(format!(
+                Some(EdgeExplanation::new(text!(
                     "{b} read {name} as {}, which {a} wrote",
                     format_value(value)
                 )))
@@ -152,7 +152,7 @@ impl<'a> EdgeExplainer<'a, '_> {
         let through = phrase_if_nonzero(distance - 1, |n| {
             format!(" through {n}", n = plural(n, "other transaction"))
         });
-        Some(EdgeExplanation::new(format!(
+        Some(EdgeExplanation::new(text!(
             "{} read {name} as {read} from {b}, although it had seen {a}{through}, which also wrote {name}",
             describe_transaction(self.parsed, reader)
         )))
@@ -182,9 +182,10 @@ impl<'a> EdgeExplainer<'a, '_> {
                     ""
                 };
                 return Some(EdgeExplanation {
-                    words: format!(
+                    words: text!(
                         "{a} appended {} to {name} before {b} appended {}, as shown by a read of {cut}{more}",
-                        read[before], read[after]
+                        read[before],
+                        read[after]
                     ),
                     shown_by: Some(index),
                 });
@@ -196,7 +197,7 @@ impl<'a> EdgeExplainer<'a, '_> {
             .rfind(|element| self.writes(from, key).any(|value| value == *element))?;
         let missing = self.writes(to, key).find(|value| !longest.contains(value))?;
         Some(EdgeExplanation {
-            words: format!(
+            words: text!(
                 "the longest read of {name}, {}, includes the {shown_of_a} from {a} but not the {missing} from {b}, \
                  so {missing} was lost or appended later",
                 format_value(&Value::List(longest.to_vec()))
@@ -218,7 +219,7 @@ impl<'a> EdgeExplainer<'a, '_> {
             })?;
             Some((self.parsed.keys[read_key as usize], read, missed))
         })?;
-        Some(EdgeExplanation::new(format!(
+        Some(EdgeExplanation::new(text!(
             "{a} read {read_name} as {read}, without the {missed} from {b}, and both wrote {name}, so the later \
              one must have seen the earlier one"
         )))
@@ -263,14 +264,14 @@ impl<'a> EdgeExplainer<'a, '_> {
         let old = format_value(old);
         let new = format_value(new);
         let missed = match of & kind::RW {
-            0 => String::new(),
-            _ => format!(
+            0 => Text::default(),
+            _ => text!(
                 "{a} read {name} as {}, and ",
                 format_value(self.external_register_read(from, key)?)
             ),
         };
         Some(EdgeExplanation {
-            words: format!(
+            words: text!(
                 "{missed}{b} wrote {new} to {name} after {old}, because client {client} {knew} {old} and then \
                  read {new}"
             ),
@@ -283,20 +284,20 @@ impl<'a> EdgeExplainer<'a, '_> {
         let read = self.external_register_read(from, key)?;
         let written = self.writes(to, key).last()?;
         if read.is_null() {
-            return Some(EdgeExplanation::new(format!(
+            return Some(EdgeExplanation::new(text!(
                 "{a} read {name} as nil, before {b} wrote {written}"
             )));
         }
         let value = format_value(read);
         if self.external_register_read(to, key) == Some(read) {
-            return Some(EdgeExplanation::new(format!(
+            return Some(EdgeExplanation::new(text!(
                 "{a} read {name} as {value}, which {b} also read and then overwrote with {written}"
             )));
         }
         let writer = self.parsed.writer(key, read)?.operation;
         let end = self.operation(writer).completed_ns?;
         (completion_position(self.operation(writer)) < self.operation(to).invoked.0).then(|| EdgeExplanation {
-            words: format!(
+            words: text!(
                 "{a} read {name} as {value}, which {b} overwrote with {written} (the write of {value} completed \
                  at {}, before {b} started)",
                 moment(end)
@@ -316,7 +317,7 @@ impl<'a> EdgeExplainer<'a, '_> {
         })?;
         let new = self.external_register_read(reader, key)?;
         Some(EdgeExplanation {
-            words: format!(
+            words: text!(
                 "{a} wrote {old} to {name}, and {b} overwrote it with {new} ({new} was read after {a} had \
                  completed)"
             ),

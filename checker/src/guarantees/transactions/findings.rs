@@ -1,12 +1,12 @@
 //! Turns anomalies of transactions into findings.
 
 use itertools::Itertools;
+use tribunal_history::finding::{self, CycleTransaction, Dependency, Evidence};
 use tribunal_history::phantom::{self, Phantom};
-use tribunal_history::reason::Dependency;
-use tribunal_history::text::{grouped, listed};
+use tribunal_history::text::grouped;
 use tribunal_history::time::is_time;
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Ending, Finding, Value};
+use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Ending, Finding, Text, Value, format_short, text};
 
 use super::cycles::{self, Cycle};
 use super::decide::TransactionCheck;
@@ -17,7 +17,7 @@ use super::parse::Step;
 use super::versions::Counterexample;
 use super::visibility::{self, VisibilityViolation, VisibleWrite};
 use crate::consistency::Consistency;
-use crate::explanations::explain::{Anomaly, capitalize, describe_client, labelled, phrase_if_nonzero};
+use crate::explanations::explain::{Anomaly, describe_client, labelled, phrase_if_nonzero};
 
 /// Maximum number of transactions without a legal order that a sentence spells out.
 const DESCRIBED_MAX: usize = 12;
@@ -31,7 +31,7 @@ impl TransactionCheck<'_, '_> {
             | AnomalyClass::IncompatibleOrder
             | AnomalyClass::DuplicateElements
             | AnomalyClass::Internal => direct.sentence.clone(),
-            class => format!("{} Anomaly: {}.", direct.sentence, class.title()),
+            class => text!("{} Anomaly: {}.", direct.sentence, class.title()),
         };
         let mut finding = self.build_finding(direct.class, [direct.key], sentence, &direct.operations);
         // The transaction that saw the anomaly comes last. If two contradict each other, it is not known which one is
@@ -39,11 +39,11 @@ impl TransactionCheck<'_, '_> {
         let is_one_wrong = !matches!(direct.class, AnomalyClass::LostUpdate | AnomalyClass::IncompatibleOrder);
         let wrong = direct.operations.last().filter(|_| is_one_wrong);
         if let Some(operation) = wrong.and_then(|wrong| self.index_in_finding(&finding, *wrong)) {
-            let why = phantom::title(&finding).to_owned();
+            let why = phantom::title(&finding).into();
             finding.blocked.push(Blocked { operation, why });
         }
         if let Some(phantom) = Phantom::of(&finding) {
-            finding.sentence += &format!(" Anomaly: {}.", phantom.title());
+            finding.sentence += &text!(" Anomaly: {}.", phantom.title());
         }
         finding
     }
@@ -60,10 +60,10 @@ impl TransactionCheck<'_, '_> {
     }
 
     /// Returns the sentence that names a missed write.
-    fn describe_missed_write(&self, missed: VisibleWrite) -> Option<String> {
+    fn describe_missed_write(&self, missed: VisibleWrite) -> Option<Text> {
         let [reader, writer] = [missed.reader, missed.writer].map(|node| self.nodes.operations[node as usize]);
         let (read, value) = EdgeExplainer { parsed: self.parsed }.missed_value(reader, writer, missed.key)?;
-        Some(format!(
+        Some(text!(
             "{} read {} as {read} and missed the {} of {value} by {}, which was visible to it. ",
             describe_capitalized(self.parsed, reader),
             self.parsed.keys[missed.key as usize],
@@ -78,7 +78,7 @@ impl TransactionCheck<'_, '_> {
         cycle: &Cycle,
         model: Consistency,
         reasons: &[Vec<cycles::CycleEdge>],
-        lead: Option<String>,
+        lead: Option<Text>,
     ) -> Finding {
         let nodes = self.nodes;
         let mut reasons = reasons.iter();
@@ -113,58 +113,91 @@ impl TransactionCheck<'_, '_> {
                 }
                 None => {
                     is_proved = false;
-                    "this follows from other reads".to_owned()
+                    "this follows from other reads".into()
                 }
             };
             let key = self.parsed.keys.get(step.key as usize).map(ToString::to_string);
-            edges.push(Dependency::new(
-                [at + 1, (at + 1) % count + 1],
-                kind::name(step.kind),
+            edges.push(Dependency {
+                from: at + 1,
+                to: (at + 1) % count + 1,
+                kind: kind::dependency(step.kind),
                 key,
-                words,
-            ));
+                evidence: words,
+            });
         }
+
+        let keys = cycle.steps.iter().map(|step| step.key).filter(|key| *key != NO_KEY);
+        let mut finding = self.build_finding(cycle.class, keys, Text::default(), &indexes);
+        finding.minimised.proved_again = is_proved;
+
+        let stale_read = self.describe_stale_read(cycle);
+        finding.evidence = Evidence::Cycle(finding::Cycle {
+            transactions: self.mark_transactions(&mut finding, named.clone().map(|(index, _)| index), &edges),
+            lists_edges: stale_read.is_none(),
+        });
+
         let introduce = |(index, name): (u32, &String)| {
             let operation = &self.operations[index as usize];
-            format!(
+            text!(
                 "{name} ({} {})",
                 describe_client(operation),
                 describe_position(operation)
             )
         };
-        let sentence = self.describe_stale_read(cycle).unwrap_or_else(|| {
+        finding.sentence = stale_read.unwrap_or_else(|| {
             let consequence = match self.model.implies(Consistency::Serializable) {
                 true => ", so no serial order explains them".to_owned(),
                 false => format!(" that {model} forbids"),
             };
-            format!(
-                "{}Transactions {} form a dependency cycle{consequence}. Anomaly: {}. {}",
+            text!(
+                "{}{}s {} form a dependency cycle{consequence}. Anomaly: {}.",
                 lead.unwrap_or_default(),
-                listed(named.clone().map(introduce)),
-                cycle.class.title(),
-                edges.iter().join(" ")
+                Text::from(self.parsed.noun).capitalized(),
+                Text::listed(named.map(introduce)),
+                phantom::title(&finding),
             )
         });
-        let keys = cycle.steps.iter().map(|step| step.key).filter(|key| *key != NO_KEY);
-        let mut finding = self.build_finding(cycle.class, keys, sentence, &indexes);
-        finding.minimised.proved_again = is_proved;
-        // Each transaction carries its name and its outgoing edge, from which the report draws the graph.
-        for ((index, name), edge) in named.zip(edges) {
-            if let Some(operation) = self.index_in_finding(&finding, index) {
-                finding.operations[operation].label.insert_str(0, &format!("{name}: "));
-                let why = edge.to_string();
-                finding.blocked.push(Blocked { operation, why });
-            }
-        }
-        finding.sentence = finding
-            .sentence
-            .replacen(cycle.class.title(), phantom::title(&finding), 1);
         finding
+    }
+
+    /// Gives each transaction of a cycle its name and its outgoing edge, and returns them.
+    fn mark_transactions(
+        &self,
+        finding: &mut Finding,
+        indexes: impl Iterator<Item = u32>,
+        edges: &[Dependency],
+    ) -> Vec<CycleTransaction> {
+        let incoming = edges.last().into_iter().chain(edges);
+        let mut transactions = Vec::new();
+        for ((index, incoming), edge) in indexes.zip(incoming).zip(edges) {
+            let Some(operation) = self.index_in_finding(finding, index) else {
+                continue;
+            };
+            let label = &mut finding.operations[operation].label;
+            *label = format!("T{}: {label}", edge.from);
+            let why = edge.sentence();
+            finding.blocked.push(Blocked { operation, why });
+
+            let steps = self.parsed.steps(index as usize).iter().map(|step| {
+                let is_read = matches!(step, Step::Read { .. });
+                let is_on = |key: &str| self.parsed.keys[step.key() as usize].to_string() == key;
+                (
+                    self.describe_step(step),
+                    Dependency::is_formed_by([incoming, edge], is_read, is_on),
+                )
+            });
+            transactions.push(CycleTransaction {
+                operation,
+                steps: steps.collect(),
+                edge: edge.clone(),
+            });
+        }
+        transactions
     }
 
     /// Describes a cycle of two transactions in which one missed a write of the other that had ended before it began: a
     /// stale read.
-    fn describe_stale_read(&self, cycle: &Cycle) -> Option<String> {
+    fn describe_stale_read(&self, cycle: &Cycle) -> Option<Text> {
         let [one, other] = cycle.steps.as_slice() else {
             return None;
         };
@@ -182,19 +215,19 @@ impl TransactionCheck<'_, '_> {
         let early = &self.operations[writer as usize];
         let who = match before.kind & kind::PROCESS {
             0 => describe_client(early),
-            _ => "the same client".to_owned(),
+            _ => "the same client".into(),
         };
         // In a file that only lists sessions, a transaction has one place, and no separate completion.
         let completed = match early.completed_ns? {
-            same if same == early.invoked_ns && !is_time(same) => format!("came earlier, {}", describe_position(early)),
-            completed_ns => format!("had completed at {}", moment(completed_ns)),
+            same if same == early.invoked_ns && !is_time(same) => text!("came earlier, {}", describe_position(early)),
+            completed_ns => text!("had completed at {}", moment(completed_ns)),
         };
-        Some(format!(
+        Some(text!(
             "{} read {} as {read} {}, although the {what} of {} by {who} {completed}. This is a stale read.",
-            capitalize(&describe_client(late)),
+            describe_client(late).capitalized(),
             self.parsed.keys[missed.key as usize],
             describe_position(late),
-            explainer.writes(writer, missed.key).join(" and "),
+            Text::join(explainer.writes(writer, missed.key), " and "),
         ))
     }
 
@@ -206,9 +239,9 @@ impl TransactionCheck<'_, '_> {
             ..
         } = counterexample;
         let steps = indexes.iter().flat_map(|index| self.parsed.steps(*index as usize));
-        let mut described = indexes.iter().take(DESCRIBED_MAX).map(|index| {
+        let described = indexes.iter().take(DESCRIBED_MAX).map(|index| {
             let operation = &self.operations[*index as usize];
-            format!(
+            text!(
                 "{} ran {} {}",
                 describe_client(operation),
                 self.describe_steps(*index),
@@ -218,10 +251,10 @@ impl TransactionCheck<'_, '_> {
         let more = phrase_if_nonzero(indexes.len().saturating_sub(DESCRIBED_MAX), |n| {
             format!("; and {} more", grouped(n))
         });
-        let sentence = format!(
+        let sentence = text!(
             "No order of these {} transactions explains what they read: {}{more}. Anomaly: {}.",
             grouped(indexes.len()),
-            described.join("; "),
+            Text::join(described, "; "),
             class.title()
         );
         let mut finding = self.build_finding(*class, steps.map(Step::key), sentence, indexes);
@@ -234,7 +267,7 @@ impl TransactionCheck<'_, '_> {
         &self,
         class: AnomalyClass,
         keys: impl IntoIterator<Item = u32>,
-        sentence: String,
+        sentence: Text,
         indexes: &[u32],
     ) -> Finding {
         let key = keys.into_iter().all_equal_value().ok();
@@ -279,14 +312,16 @@ impl TransactionCheck<'_, '_> {
 
     /// Describes the steps for people, such as `append x 3, r y → [1 2]`.
     fn describe_steps(&self, index: u32) -> String {
-        let mut steps = self.parsed.steps(index as usize).iter().map(|step| {
-            let name = self.parsed.keys[step.key() as usize];
-            match *step {
-                Step::Write { value, .. } => format!("{} {name} {value}", self.parsed.kind.write_function()),
-                Step::Read { value: None, .. } => format!("r {name}"),
-                Step::Read { value: Some(read), .. } => format!("r {name} → {read}"),
-            }
-        });
-        steps.join(", ")
+        let steps = self.parsed.steps(index as usize).iter();
+        steps.map(|step| self.describe_step(step)).join(", ")
+    }
+
+    fn describe_step(&self, step: &Step<'_>) -> String {
+        let name = self.parsed.keys[step.key() as usize];
+        match *step {
+            Step::Write { value, .. } => format_short!("{} {name} {value}", self.parsed.kind.write_function()),
+            Step::Read { value: None, .. } => format_short!("r {name}"),
+            Step::Read { value: Some(read), .. } => format_short!("r {name} → {read}"),
+        }
     }
 }

@@ -18,6 +18,8 @@ use super::groups::GroupedItems;
 
 /// Kinds of edges.
 pub(crate) mod kind {
+    use tribunal_history::finding::DependencyKind;
+
     /// The target overwrote what the source wrote.
     pub(crate) const WW: u16 = 1;
     /// The target read what the source wrote.
@@ -54,15 +56,15 @@ pub(crate) mod kind {
     pub(crate) const DEPENDENCIES: u16 = WW | WR | RW | RW_ON | WW_ON;
 
     /// Returns the name of a kind of edge in findings.
-    pub(crate) fn name(kind: u16) -> &'static str {
-        let names = [
-            (PROCESS, "session order"),
-            (TIME, "real time"),
-            (RW | RW_ON, "read-write"),
-            (WR, "write-read"),
+    pub(crate) fn dependency(kind: u16) -> DependencyKind {
+        let kinds = [
+            (PROCESS, DependencyKind::Session),
+            (TIME, DependencyKind::RealTime),
+            (RW | RW_ON, DependencyKind::ReadWrite),
+            (WR, DependencyKind::WriteRead),
         ];
-        let named = names.into_iter().find(|(bits, _)| kind & bits != 0);
-        named.map_or("write-write", |(_, name)| name)
+        let found = kinds.into_iter().find(|(bits, _)| kind & bits != 0);
+        found.map_or(DependencyKind::WriteWrite, |(_, dependency)| dependency)
     }
 }
 

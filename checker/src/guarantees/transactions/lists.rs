@@ -15,11 +15,11 @@
 //! A key with contradictory reads has no version order. Only its wr dependencies are used.
 
 use itertools::Itertools;
-use tribunal_history::{AnomalyClass, Ending, Value};
+use tribunal_history::{AnomalyClass, Ending, Text, Value, text};
 
 use super::accesses::{Accesses, INITIAL};
 use super::direct_anomalies::{
-    DirectAnomalies, ELEMENTS_MAX, describe_capitalized, describe_transaction, format_list, format_value,
+    DirectAnomalies, ELEMENTS_MAX, describe_capitalized, describe_transaction, format_elements, format_value,
 };
 use super::graph::{GraphBuilder, kind};
 use super::nodes::CommittedTransactions;
@@ -128,7 +128,7 @@ impl<'a, 'p> ListObservations<'a, 'p> {
         if let (Some((later, writer)), Some(aborted)) = (built, key.writers[at]) {
             let operations = [aborted, writer, key.read_by];
             anomalies.add(AnomalyClass::DirtyUpdate, key_id as u32, &operations, || {
-                format!(
+                text!(
                     "{} failed, but {} appended {} to {} after the failed transaction's element {}: {} read {}.",
                     describe_capitalized(parsed, aborted),
                     describe_transaction(parsed, writer),
@@ -204,7 +204,7 @@ impl<'a, 'p> ListObservations<'a, 'p> {
                     .is_none_or(|earlier| earlier > at)
                 {
                     anomalies.add_own_write_anomaly(key_id, &[operation, key.read_by], || {
-                        format!(
+                        text!(
                             "{} appended {earlier} to {} before {value}, but {} read {}.",
                             describe_capitalized(parsed, operation),
                             parsed.keys[key_id as usize],
@@ -248,7 +248,7 @@ impl<'a, 'p> ListObservations<'a, 'p> {
                         let differs = (0..list.len())
                             .find(|at| longest[*at] != list[*at])
                             .unwrap_or(list.len());
-                        format!(
+                        text!(
                             "{} read {name} as {}, but {} read it as {}. No order of appends can produce both \
                              lists.",
                             describe_capitalized(parsed, key.read_by),
@@ -281,7 +281,7 @@ impl<'a, 'p> ListObservations<'a, 'p> {
 
         if let Some(at) = phantom {
             let rest = || {
-                format!(
+                text!(
                     "as {}, but no client appended {} to it",
                     format_prefix(list, at + 1),
                     list[at]
@@ -294,7 +294,7 @@ impl<'a, 'p> ListObservations<'a, 'p> {
                 let read = format_prefix(list, at + 1);
                 let element = &list[at];
                 let writer = describe_transaction(parsed, writer.operation);
-                format!(
+                text!(
                     "as {read}, which includes {element} from {writer}, although that transaction had definitely \
                      failed"
                 )
@@ -323,7 +323,7 @@ impl<'a, 'p> ListObservations<'a, 'p> {
             anomalies.add_read_anomaly(AnomalyClass::G1b, key_id, &[writer.operation, operation], || {
                 let read = format_prefix(list, list.len());
                 let writer = describe_transaction(parsed, writer.operation);
-                format!("as {read}, which includes only some of the elements appended by {writer}")
+                text!("as {read}, which includes only some of the elements appended by {writer}")
             });
         }
     }
@@ -607,20 +607,15 @@ fn longest_reads<'a>(parsed: &Transactions<'a>) -> Vec<KeyAccesses<'a>> {
 }
 
 fn report_duplicate(anomalies: &mut DirectAnomalies, key: u32, reader: u32, element: &Value) {
-    let rest = || format!("with {element} in it more than once, although that element was appended at most once");
+    let rest = || text!("with {element} in it more than once, although that element was appended at most once");
     anomalies.add_read_anomaly(AnomalyClass::DuplicateElements, key, &[reader], rest);
 }
 
 /// Formats the first `length` elements for people, or the whole list if it is short.
-fn format_prefix(list: &[Value], length: usize) -> String {
-    if list.len() <= ELEMENTS_MAX {
-        return format_list(list);
-    }
-    let length = length.min(list.len());
-    let prefix = format_list(&list[..length]);
-    match list.len() - length {
-        0 => prefix,
-        more => format!("{} and {more} more", prefix.trim_end_matches(']').to_owned() + " …]"),
+fn format_prefix(list: &[Value], length: usize) -> Text {
+    match list.len().saturating_sub(length) {
+        more @ 1.. if list.len() > ELEMENTS_MAX => text!("[{} …] and {more} more", format_elements(&list[..length])),
+        _ => text!("[{}]", format_elements(list)),
     }
 }
 
@@ -649,7 +644,7 @@ impl<'a> KeyView<'a> {
         if !list.is_empty() && parsed.position_in_list(key, value).and_then(|at| list.get(at)) == Some(value) {
             anomalies.add_internal_read_anomaly(key, operation, || {
                 let list = format_prefix(list, list.len());
-                format!("as {list}, which already includes the {value} that the same transaction appended later")
+                text!("as {list}, which already includes the {value} that the same transaction appended later")
             });
         }
         self.appended.push(value);
@@ -668,12 +663,12 @@ impl<'a> KeyView<'a> {
 
         let rest = || {
             let read = format_prefix(list, list.len());
-            let mut appended = self.appended.iter().copied();
+            let appended = self.appended.iter().copied();
             let expected = match self.known {
                 Some(known) => format_value(&Value::List(known.iter().chain(appended).cloned().collect())),
-                None => format!("[… {}]", appended.join(" ")),
+                None => text!("[… {}]", Text::join(appended, " ")),
             };
-            format!("as {read}, but its own earlier reads and appends imply {expected}")
+            text!("as {read}, but its own earlier reads and appends imply {expected}")
         };
         if lacks_own {
             anomalies.add_internal_read_anomaly(key, operation, rest);

@@ -147,6 +147,19 @@ pub(crate) fn check_operations(
     check_parsed(kind, events, (operations, &values), model, options)
 }
 
+/// Checks operations on registers, each of which has been converted to a transaction.
+pub(crate) fn check_single_operations(
+    events: &[Event],
+    operations: &[Operation],
+    model: Consistency,
+    options: &Options,
+) -> Result<HistoryVerdict, CheckError> {
+    let values = RecordedValues::from_operations(operations);
+    let mut recording = PackedTransactions::from_operations(ObjectKind::Registers, operations, &values)?;
+    recording.noun = "operation";
+    check_recording(&recording, events, (operations, &values), model, options)
+}
+
 fn check_parsed(
     kind: ObjectKind,
     events: &[Event],

@@ -5,9 +5,9 @@ use std::collections::HashSet;
 use std::fmt;
 use std::hash::BuildHasher as _;
 
-use tribunal_history::{Ending, Event, Operation, Seq, Value};
+use tribunal_history::{Ending, Event, Operation, Seq, Value, text};
 
-use super::direct_anomalies::{format_list, format_value};
+use super::direct_anomalies::{format_elements, format_value};
 use super::groups::GroupedItems;
 use super::recording::{PackedTransactions, StepParser};
 use crate::spec::ParseOperation;
@@ -126,7 +126,7 @@ impl<'a> ReadResult<'a> {
 impl fmt::Display for ReadResult<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&match self.kind {
-            ObjectKind::Lists => format_list(self.elements),
+            ObjectKind::Lists => text!("[{}]", format_elements(self.elements)),
             ObjectKind::Registers => format_value(self.value()),
         })
     }
@@ -156,6 +156,8 @@ pub(super) struct Writer {
 pub(super) struct Transactions<'a> {
     /// The type of the objects.
     pub kind: ObjectKind,
+    /// The word for one of them in a finding.
+    pub noun: &'static str,
     /// The recorded operations.
     pub operations: &'a [Operation],
     /// The keys, in the order of their first use.
@@ -235,6 +237,7 @@ impl<'a> Transactions<'a> {
         };
         let parsed = Self {
             kind: recording.kind,
+            noun: recording.noun,
             operations,
             keys: recording.keys.iter().map(|key| &key.name).collect(),
             steps,

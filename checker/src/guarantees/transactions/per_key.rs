@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use tribunal_history::text::plural;
-use tribunal_history::{Event, Operation, Outcome, Value};
+use tribunal_history::{Event, Operation, Outcome, Value, text};
 
 use super::parse::{ObjectKind, RecordedValues};
 use super::{check_operations, check_parsed};
@@ -42,10 +42,10 @@ pub(super) fn check_each_key(
     }
     if broken > 0 {
         whole.outcome = Outcome::Fail;
-        whole.detail = format!(
-            "serializable, but not linearizable on {broken}; {}",
-            whole.detail,
-            broken = plural(broken, "key")
+        whole.detail = text!(
+            "serializable, but not linearizable on {}; {}",
+            plural(broken, "key"),
+            whole.detail
         );
     }
     whole.findings.sort_by_key(|finding| finding.time_ns);

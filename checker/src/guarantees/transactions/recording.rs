@@ -22,6 +22,8 @@ use crate::spec::{Fields, ParseOperation};
 /// The steps of all transactions of a history.
 pub(super) struct PackedTransactions {
     pub kind: ObjectKind,
+    /// The word for one of them in a finding.
+    pub noun: &'static str,
     /// The keys, in the order of their first use.
     pub keys: Vec<Key>,
     /// The index of the first step of each operation, and the number of all steps.
@@ -79,6 +81,7 @@ impl PackedTransactions {
     pub(crate) fn new(kind: ObjectKind) -> Self {
         Self {
             kind,
+            noun: "transaction",
             keys: Vec::new(),
             begins: vec![0],
             steps: Vec::new(),

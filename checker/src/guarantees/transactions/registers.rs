@@ -21,7 +21,7 @@
 use std::collections::BTreeMap;
 
 use itertools::Itertools;
-use tribunal_history::{AnomalyClass, Ending, ProcessId, Value};
+use tribunal_history::{AnomalyClass, Ending, ProcessId, Value, text};
 
 use super::accesses::{Accesses, INITIAL};
 use super::cycles::TransactionTimes;
@@ -130,7 +130,7 @@ impl<'a, 'p> RegisterObservations<'a, 'p> {
             }
 
             let why = "but its own earlier reads and writes imply";
-            let rest = || format!("as {}, {why} {}", format_value(value), format_value(known));
+            let rest = || text!("as {}, {why} {}", format_value(value), format_value(known));
             if view.is_written {
                 anomalies.add_internal_read_anomaly(key, operation, rest);
             } else {
@@ -165,10 +165,8 @@ impl<'a, 'p> RegisterObservations<'a, 'p> {
 
         let Some(written) = source else {
             let rest = || match value {
-                Value::Int(0) => {
-                    "as 0, but no client wrote that value; an unwritten key must be read as null".to_owned()
-                }
-                _ => format!("as {}, but no client wrote that value", format_value(value)),
+                Value::Int(0) => "as 0, but no client wrote that value; an unwritten key must be read as null".into(),
+                _ => text!("as {}, but no client wrote that value", format_value(value)),
             };
             anomalies.add_read_anomaly(AnomalyClass::PhantomValue, key, &[operation], rest);
             return None;
@@ -177,7 +175,7 @@ impl<'a, 'p> RegisterObservations<'a, 'p> {
         let writer = written.operation;
         self.seen[writer as usize] = true;
         if writer == operation {
-            let rest = || format!("as {} before it wrote that value itself", format_value(value));
+            let rest = || text!("as {} before it wrote that value itself", format_value(value));
             anomalies.add_internal_read_anomaly(key, operation, rest);
             return None;
         }
@@ -191,7 +189,7 @@ impl<'a, 'p> RegisterObservations<'a, 'p> {
             _ => return Some(writer),
         };
         let rest = || {
-            format!(
+            text!(
                 "as {}, which was written by {}, {what}",
                 format_value(value),
                 describe_transaction(parsed, writer)

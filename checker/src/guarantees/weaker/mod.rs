@@ -9,10 +9,11 @@
 use std::slice;
 
 use itertools::Itertools;
+use tribunal_history::finding::Evidence;
 use tribunal_history::operation::pair;
 use tribunal_history::text::plural;
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Text, Value, text};
 
 use crate::consistency::Consistency;
 use crate::engines::entries::parse_erased_entries;
@@ -180,7 +181,7 @@ impl WeakModelCheck<'_> {
 
     fn replaced_value_finding(&self, partition: &Partition<'_>) -> Option<Finding> {
         let [earlier, read] = session_scan::find_return_to_replaced_value(self.model, self.operations, partition)?;
-        let sentence = format!(
+        let sentence = text!(
             "The operation {} saw a value that was already replaced at the same client's earlier {}, and no \
              write can have restored it: {}.",
             self.describe_operation(read),
@@ -202,19 +203,19 @@ impl WeakModelCheck<'_> {
         let (class, sentence) = match failed {
             Some(failed) => (
                 AnomalyClass::FailedTookEffect,
-                format!(
+                text!(
                     "The operation {read} saw a value from {}, which had definitely failed.",
                     self.describe_operation(failed)
                 ),
             ),
             None => (
                 AnomalyClass::PhantomValue,
-                format!("The operation {read} saw {value}, but no client wrote that value."),
+                text!("The operation {read} saw {value}, but no client wrote that value."),
             ),
         };
         let anomaly = Anomaly::new(class, failed.into_iter().chain([reader]), sentence);
         let finding = self.anomaly_to_finding(anomaly.with_key(Some(key)).with_confirmation(true));
-        verdict.set_outcome(Outcome::Fail, &format!("{key}: {}", class.title()));
+        verdict.set_outcome(Outcome::Fail, &text!("{key}: {}", class.title()));
         verdict.findings.push(finding);
     }
 
@@ -244,6 +245,7 @@ impl WeakModelCheck<'_> {
 
     fn cycle_finding(&self, values: &ValueHistory, cycle: &VersionCycle) -> Finding {
         let key = &values.keys[cycle.key as usize];
+        let name = Text::data(key);
         let all = &values.values[cycle.key as usize];
         let mut ids = Vec::new();
         let mut sentences = Vec::new();
@@ -252,7 +254,7 @@ impl WeakModelCheck<'_> {
             let old = &all[*version as usize];
             let new = &all[next as usize];
             let because = match *why {
-                OrderReason::Initial => format!("{old} is the initial value of {key}"),
+                OrderReason::Initial => text!("{old} is the initial value of {name}"),
                 OrderReason::Swapped(id) => {
                     ids.push(id);
                     self.describe_operation(id)
@@ -261,7 +263,7 @@ impl WeakModelCheck<'_> {
                     ids.extend([one, other]);
                     match one == other {
                         true => self.describe_operation(one),
-                        false => format!(
+                        false => text!(
                             "{} was followed by the same client's {}",
                             self.describe_operation(one),
                             self.specification.label(&self.operations[other])
@@ -269,11 +271,11 @@ impl WeakModelCheck<'_> {
                     }
                 }
             };
-            sentences.push(format!("The value {old} precedes {new}, because {because}."));
+            sentences.push(text!("The value {old} precedes {new}, because {because}."));
         }
-        let sentence = format!(
-            "{} No version order of {key} satisfies all of these: {}.",
-            sentences.join(" "),
+        let sentence = text!(
+            "{} No version order of {name} satisfies all of these: {}.",
+            Text::join(sentences, " "),
             self.model.violated()
         );
         let anomaly = Anomaly::new(AnomalyClass::SessionGuarantee, ids, sentence);
@@ -288,8 +290,7 @@ impl WeakModelCheck<'_> {
             steps: self.options.steps.min(transactions::short_search_steps(steps.len())),
             ..self.options.clone()
         };
-        let refuted = transactions::check_operations(
-            transactions::ObjectKind::Registers,
+        let refuted = transactions::check_single_operations(
             self.events,
             &steps,
             Consistency::StrongSessionSerializable,
@@ -378,10 +379,10 @@ impl WeakModelCheck<'_> {
     /// Reports that no order exists, and that the search got stuck at these operations.
     fn report_not_sequential(&self, ids: Vec<usize>, verdict: &mut HistoryVerdict) {
         verdict.set_outcome(Outcome::Fail, "an exhaustive search found no valid order");
-        let sentence = format!(
+        let sentence = text!(
             "No total order that preserves each client's order explains the results. In every order, at least \
              one of these operations is illegal: {}.",
-            ids.iter().map(|id| self.describe_operation(*id)).join("; ")
+            Text::join(ids.iter().map(|id| self.describe_operation(*id)), "; ")
         );
         verdict
             .findings
@@ -421,37 +422,31 @@ impl WeakModelCheck<'_> {
     }
 
     /// Converts a finding about transactions to one about the original operations.
-    fn to_operation_finding(&self, finding: Finding) -> Finding {
-        let drawn = finding.operations.iter().filter_map(|drawn| {
-            let operation = self
-                .operations
-                .iter()
-                .find(|operation| operation.invoked == drawn.invoked);
-            let mut original = to_drawn_operation(self.specification, operation?);
-            // The operations of a cycle keep their names.
-            if let Some((name, _)) = drawn.label.split_once(": ").filter(|_| drawn.label.starts_with('T')) {
-                original.label.insert_str(0, &format!("{name}: "));
+    fn to_operation_finding(&self, mut finding: Finding) -> Finding {
+        self.model.name().clone_into(&mut finding.property);
+        for drawn in &mut finding.operations {
+            if let Some(original) = self.operations.iter().find(|one| one.invoked == drawn.invoked) {
+                *drawn = to_drawn_operation(self.specification, original);
             }
-            Some(original)
-        });
-        Finding {
-            property: self.model.name().to_owned(),
-            operations: drawn.collect(),
-            sentence: (finding.sentence.replace("transaction by", "operation by")).replacen(
-                "Transactions T",
-                "Operations T",
-                1,
-            ),
-            ..finding
         }
+
+        if let Evidence::Cycle(cycle) = &mut finding.evidence {
+            for one in &mut cycle.transactions {
+                let label = &mut finding.operations[one.operation].label;
+                let forms_edge = one.steps.iter().any(|(_, forms_edge)| *forms_edge);
+                one.steps = vec![(label.clone(), forms_edge)];
+                *label = format!("T{}: {label}", one.edge.from);
+            }
+        }
+        finding
     }
 
     /// Describes the request and its time for people.
-    fn describe_operation(&self, id: usize) -> String {
+    fn describe_operation(&self, id: usize) -> Text {
         let operation = &self.operations[id];
         let client = describe_client(operation);
         let at = moment(operation.invoked_ns);
-        format!("{} by {client} at {at}", self.specification.label(operation))
+        text!("{} by {client} at {at}", self.specification.label(operation))
     }
 
     fn anomaly_to_finding(&self, anomaly: Anomaly) -> Finding {

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use itertools::Itertools as _;
 use tribunal_history::text::plural;
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, Operation, Outcome, Text, Value, text};
 
 use super::WeakModelCheck;
 use super::state_search::{self, SearchResult};
@@ -201,8 +201,8 @@ fn client_order_anomaly(
     };
     let describe = |id: &usize| {
         let operation = &operations[*id];
-        let after = previous(*id).map(|previous| format!(", after its {}", reader.label(&operations[previous])));
-        format!(
+        let after = previous(*id).map(|previous| text!(", after its {}", reader.label(&operations[previous])));
+        text!(
             "{} by {} at {}{}",
             reader.label(operation),
             describe_client(operation),
@@ -211,9 +211,9 @@ fn client_order_anomaly(
         )
     };
 
-    let sentence = format!(
+    let sentence = text!(
         "No linearization keeps the order of each client's operations. The longest attempt cannot continue with: {}.",
-        blocked.iter().map(describe).join("; ")
+        Text::join(blocked.iter().map(describe), "; ")
     );
     let shown = blocked.iter().flat_map(|id| previous(*id).into_iter().chain([*id]));
     Anomaly::new(AnomalyClass::NotLinearizable, shown, sentence).with_key(partition.key.as_ref())

@@ -1,6 +1,6 @@
 //! Parses recorded requests and answers.
 
-use tribunal_history::{Ending, Operation, Value};
+use tribunal_history::{Ending, Operation, Value, format_short};
 
 use super::{Answer, Compare, Comparison, EtcdKv, Few, Key, Kv, Op, Range, Request, Ret, Target, Txn, TxnRet};
 use crate::spec::fields::{as_list, describe_with_result, non_null_field};
@@ -99,17 +99,17 @@ impl Recorded for EtcdKv {
         let input = &operation.input;
         let key = input.get("key").map_or_else(String::new, ToString::to_string);
         let keys = non_null_field(input, "end")
-            .map(|end| format!("{key}..{end}"))
+            .map(|end| format_short!("{key}..{end}"))
             .unwrap_or(key);
         let is_done = operation.ending == Ending::Ok;
         match operation.function.as_str() {
             "read" | "write" | "cas" => Register::label(operation),
-            "put" => format!("put {keys} = {}", input.get("value").cloned().unwrap_or_default()),
-            "range" if is_done => format!("range {keys} → {}", format_kvs(&operation.output)),
-            "delete" | "range" => format!("{} {keys}", operation.function),
+            "put" => format_short!("put {keys} = {}", input.get("value").cloned().unwrap_or_default()),
+            "range" if is_done => format_short!("range {keys} → {}", format_kvs(&operation.output)),
+            "delete" | "range" => format_short!("{} {keys}", operation.function),
             "txn" if is_done => {
                 let held = operation.output.get("succeeded").and_then(Value::as_bool) == Some(true);
-                format!("txn, conditions {}", if held { "held" } else { "did not hold" })
+                format_short!("txn, conditions {}", if held { "held" } else { "did not hold" })
             }
             _ => describe_with_result(operation),
         }

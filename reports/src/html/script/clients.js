@@ -6,7 +6,7 @@
 /** @import { Operation, Run } from "./data.js" */
 /** @import { Plot, Target } from "./plot.js" */
 /** @import { View } from "./view.js" */
-import { length, RESULTS } from "./data.js";
+import { length, onNode, RESULTS } from "./data.js";
 import { clamp, draw } from "./dom.js";
 import { CHARACTER_WIDTH, fit } from "./plot.js";
 
@@ -30,8 +30,8 @@ const BAR_WIDTH_MIN = 40;
 /** @type {(run: Run, operation: Operation | undefined) => Target | undefined} */
 export function operationTarget(run, operation) {
   if (!operation) return undefined;
-  const { label, client, node, result, from, to, error } = operation;
-  const text = `${label}\nclient ${client} on n${node}, ${result === "ok" ? "succeeded" : result} after ${length(run, to - from)}\n${error}`;
+  const { label, client, result, from, to, error } = operation;
+  const text = `${label}\nclient ${client}${onNode(operation)}, ${result === "ok" ? "succeeded" : result} after ${length(run, to - from)}\n${error}`;
   return { text, operation };
 }
 
@@ -145,7 +145,7 @@ function drawRow(plot, view, { operations, labels, barHeight, isPinned }, inFind
   const [first, baseline, hasText] = [marked[0] ?? operations[0], barTop + barHeight / 2 + 4, barHeight >= 11];
   if (first && hasText) {
     plot.name(`${plot.isNarrow ? "c" : "client "}${first.client}`, baseline, isPinned ? "name strong" : "name");
-    plot.tick(`n${first.node}`, baseline);
+    plot.tick(first.nodeName, baseline);
   }
 
   const gap = barHeight > 20 ? 3.5 : barHeight > 17 ? 2.5 : hasText ? 1.5 : 0.5;

@@ -12,6 +12,7 @@ import { duration, plural, query } from "./dom.js";
  * @property {number} lane
  * @property {number} client
  * @property {number} node
+ * @property {string} nodeName Empty if the history does not name the node.
  * @property {"ok" | "failed" | "indeterminate"} result
  * @property {string} label
  * @property {string} error
@@ -58,14 +59,18 @@ function decode(selector) {
 export async function loadRun() {
   /** @type {Omit<Run, "operations" | "lines"> & {operations: OperationRow[], lines: LineRow[]}} */
   const data = await decode("#timeline-data");
+  // Node 0 stands for an unknown one, unless the run has such a node, as in a Maelstrom test.
+  const hasNodeZero = data.nodes.some((node) => node.id === 0);
   let [seq, from] = [0, 0];
   const operations = data.operations.map((row, index) => {
-    const [seqIncrease, fromIncrease, length, lane, client, node, result, label, error, keys] = row;
+    const [seqIncrease, fromIncrease, length, lane, client, node, ending, label, error, keys] = row;
     seq += seqIncrease;
     from += fromIncrease;
     const to = length === null ? data.end : from + length;
     const completed = length !== null;
-    return { index, seq, from, to, completed, lane, client, node, result: RESULTS[result], label, error, keys };
+    const nodeName = node > 0 || hasNodeZero ? `n${node}` : "";
+    const result = RESULTS[ending];
+    return { index, seq, from, to, completed, lane, client, node, nodeName, result, label, error, keys };
   });
   const lines = data.lines.map(([at, node, level, text, omitted], index) => ({
     index,
@@ -90,6 +95,9 @@ export function loadDetails() {
 /** @type {(run: Run, micros: number, digits?: number) => string} */
 export const moment = (run, micros, digits = 3) =>
   run.timed ? `${(micros / 1e6).toFixed(digits)} s` : `${run.nouns[0]} ${Math.round(micros / 1e3)}`;
+
+/** @type {(operation: Operation) => string} */
+export const onNode = ({ nodeName }) => nodeName && ` on ${nodeName}`;
 
 /** @type {(run: Run, micros: number) => string} */
 export const length = (run, micros) => (run.timed ? duration(micros) : plural(Math.round(micros / 1e3), run.nouns[1]));

@@ -38,7 +38,8 @@ class Timeline {
     this.key.add(this.severalKeys);
     for (const { key, index } of options.slice(0, 2000)) this.key.add(new Option(key, String(index)));
     this.key.hidden = keys.length === 0;
-    const ids = new Set([...nodes.map((node) => node.id), ...operations.map((one) => one.node)]);
+    const named = operations.filter((one) => one.nodeName);
+    const ids = new Set([...nodes.map((node) => node.id), ...named.map((one) => one.node)]);
     for (const id of [...ids].sort((one, other) => one - other)) this.node.add(new Option(`n${id}`, String(id)));
     this.node.hidden = ids.size < 2;
     query("#timeline .charts", HTMLElement).hidden = !this.view.run.timed;

@@ -3,7 +3,7 @@
 /** @import { Chart } from "./chart.js" */
 /** @import { Line, Operation } from "./data.js" */
 /** @import { View } from "./view.js" */
-import { length, loadDetails, moment } from "./data.js";
+import { length, loadDetails, moment, onNode } from "./data.js";
 import { html, plural, query, words } from "./dom.js";
 
 /** A list that only creates the rows that are scrolled into view. */
@@ -91,7 +91,7 @@ export class List {
     if (one.result !== "ok") text.append(html("i", one.result, `  ${one.result}${one.error && `: ${one.error}`}`));
     const role = view.finding?.guilty.includes(one.index) ? "guilty " : "";
     const isMarked = view.finding?.operations.includes(one.index);
-    const row = this.row(role + (isMarked ? "notable" : ""), one.from, `n${one.node}`, text);
+    const row = this.row(role + (isMarked ? "notable" : ""), one.from, one.nodeName, text);
     row.onclick = () => view.select(one);
     row.onpointerenter = () => this.chart.highlight(one.from, one.to);
     return row;
@@ -170,7 +170,7 @@ export async function renderDetails(view) {
           ["Summary", item.label],
           [
             "Result",
-            `${item.result === "ok" ? "succeeded" : item.result} on n${item.node}${item.completed ? ` after ${length(run, to - from)}` : ""}`,
+            `${item.result === "ok" ? "succeeded" : item.result}${onNode(item)}${item.completed ? ` after ${length(run, to - from)}` : ""}`,
           ],
           ["Error", item.error],
           ...(details.operations[item.index] ?? []),

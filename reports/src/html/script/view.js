@@ -131,7 +131,7 @@ export class View {
       const passes = (one) =>
         (node === null || one.node === node) &&
         (keys.length === 0 || one.keys.some(([first, end]) => keys.some((key) => first <= key && key < end))) &&
-        (!find || matches(`client ${one.client} n${one.node} ${one.result} ${one.label} ${one.error}`));
+        (!find || matches(`client ${one.client} ${one.nodeName} ${one.result} ${one.label} ${one.error}`));
       this.operations = this.run.operations.filter((one) => passes(one) || always.has(one.index));
     }
     if (filters.lines !== this.filters.lines) {

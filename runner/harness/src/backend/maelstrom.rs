@@ -228,7 +228,7 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> Observations {
                 () = phases.run(run.schedule, &mut seen) => {}
                 () = supervised => {}
             }
-            seen.unexpected_exits = world.failures();
+            seen.unexpected_exits = world.failures().into_iter().map(Into::into).collect();
             seen.exits = world.crashes();
         }
         Some(Err(error)) => seen.harness_errors.push(not_started(error)),

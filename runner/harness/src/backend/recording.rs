@@ -202,7 +202,7 @@ mod tests {
     fn failed_long_run_keeps_the_operations_of_its_valid_history() {
         let seen = Observations {
             started: true,
-            unexpected_exits: vec!["n1 exited".to_owned()],
+            unexpected_exits: vec!["n1 exited".into()],
             ..Observations::default()
         };
 

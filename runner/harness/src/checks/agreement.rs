@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use itertools::Itertools as _;
 use tribunal_env::{AsyncRuntime, Clock as _, Env};
-use tribunal_history::{AnomalyClass, Finding, NodeId};
+use tribunal_history::{AnomalyClass, Finding, NodeId, Text, text};
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::mvccpb::KeyValue;
 use tribunal_workload::{Call, Client, Failure, Response, Service, ServiceResponse};
@@ -375,7 +375,7 @@ impl Difference {
     /// Returns the finding for a difference that no request could be blamed for.
     pub(crate) fn finding(&self) -> Finding {
         let when = format!("{:.3} s", self.seen.as_secs_f64());
-        let sentence = format!(
+        let sentence = text!(
             "The replicas diverged: {} (compared at revision {} at {when}).",
             self.sentence(),
             self.revision
@@ -388,21 +388,21 @@ impl Difference {
     }
 
     /// Describes the contents of each member, in a sentence without a full stop.
-    pub(crate) fn sentence(&self) -> String {
+    pub(crate) fn sentence(&self) -> Text {
         let Some((key, held)) = self.key() else {
             let is_one = self.held.values().map(|held| held.newest).all_equal();
-            let mut each = self.held.iter().map(|(node, held)| match is_one {
-                true => format!("{node} has compacted up to revision {}", held.compacted),
-                false => format!("{node} is at revision {}", held.newest),
+            let each = self.held.iter().map(|(node, held)| match is_one {
+                true => text!("{node} has compacted up to revision {}", held.compacted),
+                false => text!("{node} is at revision {}", held.newest),
             });
-            return format!("the members have applied the same log, but {}", each.join(", "));
+            return text!("the members have applied the same log, but {}", Text::join(each, ", "));
         };
-        format!("{key} is {}", describe_differing_field(&held))
+        text!("{} is {}", Text::data(key), describe_differing_field(&held))
     }
 }
 
 /// Lists the members by the first field in which their entries for a key differ.
-fn describe_differing_field(entries: &BTreeMap<NodeId, Option<&KeyValue>>) -> String {
+fn describe_differing_field(entries: &BTreeMap<NodeId, Option<&KeyValue>>) -> Text {
     type Describe = fn(&KeyValue) -> String;
     let fields: [Describe; 7] = [
         describe_value,
@@ -437,20 +437,18 @@ fn is_same_value(entries: &BTreeMap<NodeId, Option<&KeyValue>>) -> bool {
 }
 
 /// Lists the nodes by what they hold, such as `17 on n1, but 4 on n2 and n3`.
-pub(crate) fn grouped_by(each: impl Iterator<Item = (NodeId, String)>) -> String {
-    let mut groups: Vec<(String, Vec<String>)> = Vec::new();
+pub(crate) fn grouped_by(each: impl Iterator<Item = (NodeId, String)>) -> Text {
+    let mut groups: Vec<(String, Vec<NodeId>)> = Vec::new();
     for (node, what) in each {
         match groups.iter_mut().find(|(known, _)| *known == what) {
-            Some((_, nodes)) => nodes.push(node.to_string()),
-            None => groups.push((what, vec![node.to_string()])),
+            Some((_, nodes)) => nodes.push(node),
+            None => groups.push((what, vec![node])),
         }
     }
     let parts = groups
         .iter()
-        .map(|(what, nodes)| format!("{what} on {}", nodes.join(" and ")));
-    parts
-        .collect::<Vec<_>>()
-        .join(if groups.len() == 2 { ", but " } else { ", " })
+        .map(|(what, nodes)| text!("{} on {}", Text::data(what), Text::join(nodes, " and ")));
+    Text::join(parts, if groups.len() == 2 { ", but " } else { ", " })
 }
 
 #[cfg(test)]

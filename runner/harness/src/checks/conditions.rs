@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use tribunal_history::{Ending, Operation, Seq, Value};
 use tribunal_maelstrom::ErrorCode;
-use tribunal_workload::classify::stored_error;
+use tribunal_workload::stored::stored_error;
 
 use super::exercised::ATTEMPTS_MIN;
 use crate::config::{Check, CheckResult, History};

@@ -5,11 +5,10 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use itertools::Itertools as _;
 use tribunal_history::operation::pair;
 use tribunal_history::text::listed;
 use tribunal_history::time::moment;
-use tribunal_history::{CauseCode, Operation};
+use tribunal_history::{CauseCode, Operation, Text, text};
 use tribunal_history::{Event, Incarnation, NodeId, NodeState, Outcome, Phase};
 use tribunal_workload::progress_property;
 
@@ -114,14 +113,14 @@ impl Recovery<'_> {
 
     fn unreadable_keys_violation(self) -> Option<Assessment> {
         let nodes = self.unreadable_keys.filter(|nodes| !nodes.is_empty())?;
-        let mut each = nodes.iter().map(|(node, keys)| {
+        let each = nodes.iter().map(|(node, keys)| {
             let seconds = self.bound.as_secs_f64();
-            format!(
+            text!(
                 "{node} served other keys, but did not return {} within {seconds:.0} s",
                 listed(keys)
             )
         });
-        Some(Assessment::violated(each.join("; ")).with_causes([Cause::named(UNREADABLE_KEY)]))
+        Some(Assessment::violated(Text::join(each, "; ")).with_causes([Cause::named(UNREADABLE_KEY)]))
     }
 }
 
@@ -208,10 +207,10 @@ pub(crate) fn follower_liveness_property(
         FollowerProbeResult::Skipped { followers, reason } => {
             Assessment::untested(format!("{} acknowledged no write; {reason}", listed(followers)))
         }
-        FollowerProbeResult::Failed { paused, running } => Assessment::violated(format!(
+        FollowerProbeResult::Failed { paused, running } => Assessment::violated(text!(
             "with {} paused, {} did not complete a write and a read within {:.0} s",
-            listed(paused),
-            listed(running),
+            Text::listed(paused),
+            Text::listed(running),
             bound.as_secs_f64()
         )),
         FollowerProbeResult::NoFailover { reason } => Assessment::untested(*reason),
@@ -222,12 +221,12 @@ pub(crate) fn follower_liveness_property(
         } => {
             span_ns = *began_ns..began_ns + nanos(bound);
             let situation = match cut_off.is_empty() {
-                true => "all nodes connected".to_owned(),
-                false => format!("{} cut off or down", listed(cut_off)),
+                true => "all nodes connected".into(),
+                false => text!("{} cut off or down", Text::listed(cut_off)),
             };
-            Assessment::violated(format!(
+            Assessment::violated(text!(
                 "with {situation}, {} did not acknowledge a write within {:.0} s, from {} on",
-                listed(connected),
+                Text::listed(connected),
                 bound.as_secs_f64(),
                 moment(*began_ns)
             ))

@@ -7,11 +7,11 @@ use std::time::Duration;
 use itertools::Itertools as _;
 #[cfg(feature = "bundled")]
 use tribunal_checker::raft::PropertyResult;
-#[cfg(feature = "bundled")]
-use tribunal_history::Outcome;
 use tribunal_history::crash::NodeExit;
 use tribunal_history::text::listed;
 use tribunal_history::{Event, Finding, NodeId, Phase, Value};
+#[cfg(feature = "bundled")]
+use tribunal_history::{Outcome, Text};
 use tribunal_reports::grouped;
 #[cfg(feature = "bundled")]
 use tribunal_reports::plural;
@@ -46,7 +46,7 @@ pub struct Observations {
     /// Longest time in which the test machine did not let this process run.
     pub stall_max: Duration,
     /// Descriptions of the nodes that exited unexpectedly.
-    pub unexpected_exits: Vec<String>,
+    pub unexpected_exits: Vec<Text>,
     /// Errors that the simulator found in the code that ran in it; none in other worlds.
     pub faulty_code: Option<Vec<FaultyCode>>,
     /// Results of a simulation's auditor; none in other worlds.
@@ -247,7 +247,7 @@ pub(super) fn describe_final_set_sizes(events: &[Event]) -> Option<String> {
 
 /// Returns the property that no node exited while the cluster handled this many requests.
 pub(super) fn no_crash_property(seen: &Observations, crashes: &[NodeExit], requests: u64) -> Assessed {
-    let exits = seen.unexpected_exits.iter().unique().join(" · ");
+    let exits = Text::join(seen.unexpected_exits.iter().unique_by(|exit| exit.as_str()), " · ");
     BuiltInProperty::NoCrash.property(if !seen.started {
         Assessment::untested("the cluster never started")
     } else if exits.is_empty() {
@@ -268,7 +268,7 @@ pub(super) fn no_crash_property(seen: &Observations, crashes: &[NodeExit], reque
         ))
     } else {
         Assessment::violated(exits)
-            .with_brief(seen.unexpected_exits.first())
+            .with_brief(seen.unexpected_exits.first().cloned())
             .with_causes(crashes.iter().map(Cause::of_exit))
     })
 }

@@ -12,8 +12,7 @@ use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_history::text::listed;
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId};
-use tribunal_reports::outage::add_excerpt;
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, Text, text};
 use tribunal_secrets::hide;
 use tribunal_world_process::{Cluster, ToolRuntime};
 
@@ -87,7 +86,7 @@ impl NodeDumps {
     }
 
     /// Describes how the nodes differ, in a sentence without a full stop; none if they hold the same.
-    fn describe_divergence(&self) -> Option<String> {
+    fn describe_divergence(&self) -> Option<Text> {
         let disputed = self.differing_items();
         let first = disputed.first()?;
         let of_first = self.held.iter().map(|(node, held)| {
@@ -97,15 +96,15 @@ impl NodeDumps {
         let each = self
             .held
             .iter()
-            .map(|(node, held)| format!("{node} has {}", counted(held.len(), "entry")));
-        Some(format!(
-            "{}; {} missing from some nodes, for example {:?}, which is {}",
-            each.collect::<Vec<_>>().join(", "),
+            .map(|(node, held)| text!("{node} has {}", counted(held.len(), "entry")));
+        Some(text!(
+            "{}; {} missing from some nodes, for example {}, which is {}",
+            Text::join(each, ", "),
             match disputed.len() {
                 1 => "1 is".to_owned(),
                 number => format!("{} are", grouped(number as u64)),
             },
-            hide(first).chars().take(80).collect::<String>(),
+            Text::quote(format!("{:?}", hide(first).chars().take(80).collect::<String>())),
             grouped_by(of_first)
         ))
     }
@@ -131,7 +130,7 @@ impl NodeDumps {
             || "At the end of the run".to_owned(),
             |ns| format!("From {} on", moment(ns)),
         );
-        let sentence = format!("The replicas diverged. {when}, {difference}.");
+        let sentence = text!("The replicas diverged. {when}, {difference}.");
         let mut finding = Finding::new("members-agree", AnomalyClass::MembersDiffer, sentence);
         finding.time_ns = self.began_ns.unwrap_or(time_ns);
         self.add_differences(&mut finding);
@@ -167,11 +166,7 @@ impl NodeDumps {
             );
             shown.extend((lines.len() > LINES_MAX).then(|| "  …".to_owned()));
         }
-        add_excerpt(
-            finding,
-            &format!("Lines that differ (each node's {DUMP_FILE} has all)"),
-            &shown,
-        );
+        finding.add_excerpt(&format!("Lines that differ (each node's {DUMP_FILE} has all)"), &shown);
     }
 
     /// Returns the contents of each node, unless they are the same.

@@ -5,7 +5,6 @@
 
 use tribunal_checker::Consistency;
 use tribunal_history::{Event, Finding, Outcome};
-use tribunal_reports::outage::add_excerpt;
 
 use super::run::FinishedRun;
 use crate::config::CheckResult;
@@ -63,7 +62,7 @@ fn without_operations(finding: Finding) -> Finding {
         time_ns: finding.time_ns,
         ..Finding::new(finding.property, finding.class, finding.sentence)
     };
-    add_excerpt(&mut listed, &format!("Its operations ({HISTORY_FILE} has all)"), &lines);
+    listed.add_excerpt(&format!("Its operations ({HISTORY_FILE} has all)"), &lines);
     listed
 }
 
@@ -96,7 +95,7 @@ mod tests {
             ("retries", AnomalyClass::DuplicateElements)
         );
         assert!(
-            finding.operations.is_empty() && finding.context.contains("n2  read"),
+            finding.operations.is_empty() && finding.full_context().contains("n2  read"),
             "{finding:?}"
         );
 

@@ -10,6 +10,7 @@ use tribunal_checker::online::{Follow, Violation};
 use tribunal_checker::revisions::LongHistory;
 use tribunal_checker::{CheckError, Consistency, HistoryVerdict, Options, online};
 use tribunal_history::report::FunctionCounts;
+use tribunal_history::text::shorten;
 use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Event, EventView, Finding, Outcome, Phase, ProcessId, Value};
 use tribunal_reports::Counting;
@@ -271,7 +272,7 @@ impl OnlineCheck {
         let finding = self.first_violation.as_ref().map(|violation| {
             let sentence = format!(
                 "The operation {} ended at {}, and {}.",
-                violation.operation,
+                shorten(violation.operation.clone()),
                 moment(violation.time_ns),
                 violation.reason.sentence()
             );
@@ -287,7 +288,7 @@ impl OnlineCheck {
         });
 
         let (outcome, detail) = if let Some(finding) = &finding {
-            (Outcome::Fail, finding.sentence.clone())
+            (Outcome::Fail, finding.sentence.to_string())
         } else if followed.given_up > 0 {
             (
                 Outcome::Unknown,
@@ -322,7 +323,7 @@ impl OnlineCheck {
         judgement.indeterminate = whole(self.totals.info);
         judgement.failed = whole(self.totals.fail);
         judgement.engine = ENGINE.to_owned();
-        judgement.detail = detail;
+        judgement.detail = detail.into();
         judgement.findings.extend(finding);
         (judgement, followed)
     }

@@ -235,7 +235,7 @@ fn history_checks_pass_only_with_reads_and_acknowledged_writes() {
 
 #[test]
 fn no_crash_and_no_panic_pass_only_if_requests_were_sent() {
-    let crashed = run(HEALTHY, |run| run.seen.unexpected_exits.push("n1 exited".to_owned()));
+    let crashed = run(HEALTHY, |run| run.seen.unexpected_exits.push("n1 exited".into()));
     BuiltInProperty::NoCrash
         .assert_expected_outcomes(each("no-crash", [default_report(HEALTHY), crashed, default_report("")]));
 

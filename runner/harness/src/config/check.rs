@@ -102,7 +102,7 @@ impl CheckResult {
 
     /// The property is violated. `sentence` says what happened, and the report draws `operations` on a timeline.
     pub fn violation<'a>(sentence: impl Into<String>, operations: impl IntoIterator<Item = &'a Operation>) -> Self {
-        let mut finding = Finding::new("", AnomalyClass::BrokenPromise, sentence);
+        let mut finding = Finding::new("", AnomalyClass::BrokenPromise, sentence.into());
         let drawn = operations
             .into_iter()
             .map(|operation| explain::labelled(operation, operation_label(operation)));
@@ -117,9 +117,9 @@ impl CheckResult {
             .blocked
             .extend(finding.operations.len().checked_sub(1).map(|operation| Blocked {
                 operation,
-                why: "the violation became certain with this operation".to_owned(),
+                why: "the violation became certain with this operation".into(),
             }));
-        let result = Self::new(Assessment::violated(&finding.sentence).with_quote(&finding.sentence));
+        let result = Self::new(Assessment::violated(finding.sentence.clone()).with_quote(&finding.sentence));
         Self {
             findings: vec![finding],
             ..result

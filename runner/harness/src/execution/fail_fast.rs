@@ -90,7 +90,7 @@ fn find_violation(
     }
     let judgement = initial::check_from(specification, model, None, events, options).ok()?;
     if judgement.outcome == Outcome::Fail {
-        return Some(judgement.detail);
+        return Some(judgement.detail.into());
     }
 
     let history = History::new(events, options);

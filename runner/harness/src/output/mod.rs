@@ -2,6 +2,7 @@
 
 pub mod evidence;
 mod exceptions;
+mod identify;
 pub mod recheck;
 mod render;
 pub mod report;

@@ -5,15 +5,15 @@ use std::path::Path;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use tribunal_history::crash::NodeExit;
-use tribunal_history::reason::{Reasons, StoredReasons};
+use tribunal_history::finding::stored::{Reasons, StoredReasons};
 use tribunal_history::report::{FaultSummary, FunctionCounts, LeaderSpan, RunOutcome, RunSummary};
 use tribunal_history::{Event, FaultKind, Finding, Record, Report, Sequence};
 use tribunal_reports::{Annotate, NodeLanes};
 
 use super::exceptions::SurvivedException;
 use super::run_dir::RunDir;
-use super::{RunError, write_report};
-use crate::verdict::outcome::decide;
+use super::{RunError, Sources, write_report};
+use crate::verdict::outcome::{ExitPolicy, decide};
 use crate::verdict::{Assessed, Cause, StoredAssessment, TestFailure};
 use tribunal_history::file::replace;
 
@@ -77,6 +77,12 @@ impl TestResults {
     /// Returns the usual headline: what failed, or `passed` if nothing did.
     pub fn usual_headline(&self, passed: impl FnOnce() -> String) -> String {
         super::headline(self.outcome(), &self.properties, &self.findings, passed)
+    }
+
+    /// Identifies the failures, and then writes the report.
+    pub fn render(mut self, policy: &ExitPolicy, sources: Sources<'_>) -> RenderedTest {
+        let failures = self.identify(sources);
+        self.into_report(failures, policy, sources)
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
-use tribunal_history::{Outcome, PropertyClass};
+use tribunal_history::{Outcome, PropertyClass, Text};
 use tribunal_reports::{grouped, plural};
 
 use super::{Assessed, Cause, Note};
@@ -128,9 +128,14 @@ impl Assessment {
     }
 
     /// Takes over a verdict from another crate. A pass still needs a witness.
-    pub(crate) fn from_external_verdict(verdict: Outcome, observations: impl TryInto<u64>, sentence: String) -> Self {
+    pub(crate) fn from_external_verdict(
+        verdict: Outcome,
+        observations: impl TryInto<u64>,
+        sentence: impl Into<Text>,
+    ) -> Self {
+        let sentence: Text = sentence.into();
         match verdict {
-            Outcome::Pass => Self::from_observation_count(observations, sentence),
+            Outcome::Pass => Self::from_observation_count(observations, sentence.into()),
             Outcome::Fail => Self::violated(sentence),
             Outcome::Vacuous => Self::untested(sentence),
             Outcome::Unknown => Self::undecided(sentence),

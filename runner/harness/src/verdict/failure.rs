@@ -12,9 +12,8 @@ use std::fmt;
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 use tribunal_history::crash::CrashCause;
-use tribunal_history::reason::Reasons;
+use tribunal_history::finding::Evidence;
 use tribunal_history::{AnomalyClass, Finding, Outcome, PropertyClass};
-use tribunal_reports::outage::is_outage;
 
 use super::{Assessed, BuiltInProperty, Cause};
 
@@ -178,7 +177,7 @@ pub struct TestFailure {
 pub fn identify_failures(properties: &[Assessed], findings: &[Finding], causes: &[Option<Cause>]) -> Vec<TestFailure> {
     // These findings only illustrate a property that has failed without them.
     let is_example = |finding: &Finding| {
-        is_outage(finding)
+        finding.is_outage()
             || finding.property == BuiltInProperty::QuorumDurability.id()
             || finding.property.starts_with(BuiltInProperty::MajorityRecall.id())
     };
@@ -266,7 +265,7 @@ fn revealing_operation(finding: &Finding) -> Option<&'static str> {
     let blocked = finding
         .blocked
         .first()
-        .filter(|_| Reasons::of(finding) == Reasons::default());
+        .filter(|_| !matches!(finding.evidence, Evidence::Cycle(_) | Evidence::Watch(..)));
     let blocked = blocked.and_then(|blocked| finding.operations.get(blocked.operation));
     let shown = blocked
         .or(finding.operations.last())

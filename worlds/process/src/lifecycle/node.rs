@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tribunal_history::{Incarnation, NodeId};
+use tribunal_history::{Incarnation, NodeId, Text, text};
 
 use super::file_changes::NodeFileDamage;
 use crate::hosts::host::RunningProgram;
@@ -122,17 +122,24 @@ pub struct UnexpectedExit {
     pub log: PathBuf,
 }
 
-impl std::fmt::Display for UnexpectedExit {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl UnexpectedExit {
+    /// Describes it in a clause.
+    pub fn describe(&self) -> Text {
         let when = if self.incarnation == Incarnation(0) {
             ""
         } else {
             " after a restart"
         };
-        write!(f, "{} exited unexpectedly{when} ({})", self.node, self.ending)?;
-        if !self.last_line.is_empty() {
-            write!(f, ": {}", self.last_line)?;
+        let exit = text!("{} exited unexpectedly{when} ({})", self.node, self.ending);
+        match self.last_line.is_empty() {
+            true => exit,
+            false => exit + ": " + Text::quote(&self.last_line),
         }
-        Ok(())
+    }
+}
+
+impl std::fmt::Display for UnexpectedExit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.describe())
     }
 }

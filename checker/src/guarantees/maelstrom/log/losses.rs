@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
-use tribunal_history::{AnomalyClass, Operation, Value};
+use tribunal_history::{AnomalyClass, Operation, Value, text};
 
 use super::super::Violations;
 use super::parse::Poll;
@@ -176,7 +176,7 @@ impl<'a> LogCheck<'a, '_> {
                 } else {
                     self.history.describe_read_result(record.by)
                 };
-                format!("{subject} {}. {why}.", self.describe_record(record))
+                text!("{subject} {}. {why}.", self.describe_record(record))
             });
         }
         lost

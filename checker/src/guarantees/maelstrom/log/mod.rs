@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
 use tribunal_history::text::{grouped, plural};
-use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, ProcessId, Seq, Value};
+use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, ProcessId, Seq, Text, Value, text};
 
 use self::parse::{Log, Logs, Record};
 use super::{Guarantee, History, Violations};
@@ -191,8 +191,8 @@ struct SendAttempts<'a> {
 }
 
 impl<'a> LogCheck<'a, '_> {
-    fn describe_record(&self, record: &Record<'_>) -> String {
-        format!(
+    fn describe_record(&self, record: &Record<'_>) -> Text {
+        text!(
             "message {} at offset {} of {}",
             abbreviate_value(record.message),
             record.offset,
@@ -223,7 +223,7 @@ impl<'a> LogCheck<'a, '_> {
             {
                 let shown = send.into_iter().chain([record.by]).collect_vec();
                 found.add(class, &shown, || {
-                    format!(
+                    text!(
                         "{} {}{why}.",
                         self.history.describe_read_result(record.by),
                         self.describe_record(record)
@@ -250,21 +250,22 @@ impl<'a> LogCheck<'a, '_> {
             if other.message != record.message {
                 found.add(AnomalyClass::WrongAnswer, &[other.by, record.by], || {
                     let [one, two] = [other, record].map(|one| {
-                        format!(
+                        text!(
                             "{} {}",
                             abbreviate_value(one.message),
                             self.history.describe_location(one.by)
                         )
                     });
-                    format!(
+                    text!(
                         "Offset {} of {} has two messages: {one}, and {two}.",
-                        record.offset, self.name
+                        record.offset,
+                        self.name
                     )
                 });
             } else if *copies > sends {
                 found.add(AnomalyClass::DuplicateElements, &[first.by, record.by], || {
                     let returned = self.history.describe_read_result(record.by);
-                    format!(
+                    text!(
                         "{returned} {}, but the same message is also at offset {}.",
                         self.describe_record(record),
                         first.offset
@@ -278,7 +279,7 @@ impl<'a> LogCheck<'a, '_> {
     fn check_polls(&self, found: &mut Violations<'a>) {
         for poll in &self.log.polls {
             let subject = || {
-                format!(
+                text!(
                     "A poll of {} {}",
                     self.name,
                     self.history.describe_location(poll.operation)
@@ -296,14 +297,14 @@ impl<'a> LogCheck<'a, '_> {
                 let from = next.unwrap_or(offset);
                 if offset < from {
                     found.add(AnomalyClass::SessionGuarantee, &shown(None), || {
-                        format!(
+                        text!(
                             "{} went back to offset {offset}, instead of {from} or later.",
                             subject()
                         )
                     });
                 } else if let Some((skipped, other)) = self.log.polled.range(from..offset).next() {
                     found.add(AnomalyClass::SessionGuarantee, &shown(Some(*other)), || {
-                        format!("{} skipped offset {skipped} and returned offset {offset}.", subject())
+                        text!("{} skipped offset {skipped} and returned offset {offset}.", subject())
                     });
                 }
                 next = Some(offset.saturating_add(1));
@@ -325,7 +326,7 @@ impl<'a> LogCheck<'a, '_> {
             let first = offsets.range(uncommitted..).next();
             if let Some((missed, by)) = first.filter(|(first, _)| **first < listed) {
                 found.add(AnomalyClass::WrongAnswer, &[by, list], || {
-                    format!(
+                    text!(
                         "{} listed offset {listed} of {} as committed, but no client had committed offset {missed} or \
                          a later one.",
                         self.history.sentence_subject(list),
@@ -369,7 +370,7 @@ impl<'a> LogCheck<'a, '_> {
             let mut earlier = highest.filter(|_| self.is_durable).into_iter().chain(own);
             if let Some(earlier) = earlier.find(|earlier| earlier.offset > send.offset) {
                 found.add(AnomalyClass::NotLinearizable, &[earlier.by, send.by], || {
-                    format!(
+                    text!(
                         "The log is reordered: {} was sent after message {} had been acknowledged at offset {}.",
                         self.describe_record(send),
                         abbreviate_value(earlier.message),
@@ -410,8 +411,8 @@ impl<'a> LogCheck<'a, '_> {
                 continue;
             }
             found.add(AnomalyClass::SessionGuarantee, &[by, consume], || {
-                let received = format!("The consumer group received offset {next} of {}", self.name);
-                format!("{received}, but none of its members received offset {offset}.")
+                let received = text!("The consumer group received offset {next} of {}", self.name);
+                text!("{received}, but none of its members received offset {offset}.")
             });
         }
     }

@@ -23,7 +23,7 @@ use tribunal_env::{Clock as _, Env as _};
 use tribunal_history::time::untimed;
 use tribunal_history::{
     AnomalyClass, CauseCode, DrawnOperation, Ending, Event, Finding, Minimised, NodeId, Operation, ProcessId, Revision,
-    Seq, Term, Value,
+    Seq, Term, Value, text,
 };
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::etcdserverpb::request_op::Request;
@@ -382,7 +382,7 @@ impl FreshCluster {
         };
         Some(Finding {
             key: Some(key),
-            context: format!(
+            context: text!(
                 "Reduced from {} to one, and reproduced on a fresh cluster without faults.",
                 counted(from, "request")
             ),

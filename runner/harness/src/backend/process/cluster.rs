@@ -100,7 +100,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
         seen.files_outside_data = cluster.files_outside_data();
     }
     seen.troubles = cluster.troubles().all();
-    seen.unexpected_exits = cluster.unexpected_exits().iter().map(ToString::to_string).collect();
+    seen.unexpected_exits = cluster.unexpected_exits().iter().map(|exit| exit.describe()).collect();
     seen.add_harness_errors(Vec::from_iter(cluster.exit_caused_by_disk()));
 
     if spec.config.is_part_of_search {

@@ -310,7 +310,7 @@ fn simulate(
             ..Observations::default()
         };
     };
-    seen.unexpected_exits = world.unexpected_exits();
+    seen.unexpected_exits = world.unexpected_exits().into_iter().map(Into::into).collect();
     seen.audited = Some(world.audited());
     seen.faulty_code = Some(simulator.findings().0.iter().map(faulty_code).collect());
     seen.interrupted = interrupted.load(Ordering::SeqCst);

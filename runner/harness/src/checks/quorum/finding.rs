@@ -4,9 +4,9 @@ use itertools::Itertools as _;
 use tribunal_checker::explain::labelled;
 use tribunal_history::operation::pair;
 use tribunal_history::picture::{Holding, MemberPicture, Standing};
-use tribunal_history::text::listed;
+
 use tribunal_history::{
-    AnomalyClass, Ending, Event, Finding, MemberId, NodeId, Operation, Picture, ProcessId, Seq, Term, Value,
+    AnomalyClass, Ending, Event, Finding, MemberId, NodeId, Operation, Picture, ProcessId, Seq, Term, Text, Value, text,
 };
 use tribunal_reports::brief;
 use tribunal_workload::FunctionRoles;
@@ -73,9 +73,10 @@ fn add_write(finding: &mut Finding, write: &Operation) {
     let (key, label) = key_and_label(write);
     let answered_ns = write.completed_ns.unwrap_or(write.invoked_ns);
     let seconds = answered_ns as f64 / 1e9;
-    finding.sentence += &format!(
-        ". Client {} got the response to `{label}` at {seconds:.3} s.",
-        write.process
+    finding.sentence += text!(
+        ". Client {} got the response to {} at {seconds:.3} s.",
+        write.process,
+        Text::label(&label)
     );
     if finding.time_ns == 0 {
         finding.time_ns = answered_ns;
@@ -96,11 +97,12 @@ pub(crate) struct MissedWrite<'a> {
 impl MissedWrite<'_> {
     pub(crate) fn finding(&self) -> Finding {
         let (key, label) = key_and_label(self.write);
-        let sentence = format!(
-            "{} acknowledged `{label}` at {:.3} s, but {} did not have it when they restarted without the other nodes.",
+        let sentence = text!(
+            "{} acknowledged {} at {:.3} s, but {} did not have it when they restarted without the other nodes.",
             self.write.node,
+            Text::label(&label),
             self.write.completed_ns.unwrap_or_default() as f64 / 1e9,
-            listed(self.majority)
+            Text::listed(self.majority)
         );
         let crash = match self.loses_unsynced {
             true => "All voters lost power at once",
@@ -117,7 +119,7 @@ impl MissedWrite<'_> {
         }
         Finding {
             key,
-            context: format!("{crash}, and this majority was started from the data that it had then."),
+            context: text!("{crash}, and this majority was started from the data that it had then."),
             time_ns: operations.last().and_then(|last| last.completed_ns).unwrap_or_default(),
             operations,
             ..Finding::new(BuiltInProperty::MajorityRecall.id(), AnomalyClass::LostWrite, sentence)
@@ -129,10 +131,10 @@ impl QuorumProbes {
     pub(crate) fn finding(&self, promise: QuorumPromise, events: &[Event]) -> Option<Finding> {
         let (probe, acknowledgment) = self.violation(promise)?;
         let able = match &probe.able[..] {
-            [] => "no node".to_owned(),
-            nodes => format!("only {}", listed(nodes.iter().sorted())),
+            [] => "no node".into(),
+            nodes => text!("only {}", Text::listed(nodes.iter().sorted())),
         };
-        let sentence = format!(
+        let sentence = text!(
             "{} acknowledged a write that {able} could {}, but a quorum is {} of {}",
             acknowledgment.node,
             probe.means.promise().verb(),
@@ -143,7 +145,7 @@ impl QuorumProbes {
         let nodes = self.voters.iter().chain(&self.bystanders);
         let mut finding = Finding {
             context: "The write was sent after the fault was confirmed, and acknowledged before the fault ended."
-                .to_owned(),
+                .into(),
             picture: Some(Picture {
                 members: nodes.map(|node| self.draw_node(*node, probe, acknowledgment)).collect(),
                 ..Picture::default()

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use tribunal_history::text::listed;
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Event, Finding, NodeId, Outcome};
+use tribunal_history::{AnomalyClass, Event, Finding, NodeId, Outcome, Text, text};
 use tribunal_world_process::system::file::StatusChecks;
 
 pub(crate) use self::log::{Conflict, StatusLog, StuckFollower};
@@ -95,7 +95,7 @@ impl StatusLog {
                 ..Finding::new(
                     BuiltInProperty::OneLeader.id(),
                     AnomalyClass::BrokenPromise,
-                    format!("{}. {}", conflict.leaders_brief(), conflict.describe_claims()),
+                    text!("{}. {}", conflict.leaders_brief(), conflict.describe_claims()),
                 )
             });
         let divergence = self
@@ -107,7 +107,7 @@ impl StatusLog {
                 ..Finding::new(
                     BuiltInProperty::MembersAgree.id(),
                     AnomalyClass::MembersDiffer,
-                    format!("The replicas diverged: {}.", conflict.describe_digests()),
+                    text!("The replicas diverged: {}.", conflict.describe_digests()),
                 )
             });
         two_leaders.into_iter().chain(divergence)
@@ -180,29 +180,29 @@ impl StatusLog {
 }
 
 impl Conflict {
-    fn leaders_brief(&self) -> String {
-        format!("{} and {} both led term {}", self.first.node, self.second.node, self.at)
+    fn leaders_brief(&self) -> Text {
+        text!("{} and {} both led term {}", self.first.node, self.second.node, self.at)
     }
 
-    fn describe_claims(&self) -> String {
-        let [first, second] = [&self.first, &self.second].map(|one| format!("{} at {}", one.node, moment(one.time_ns)));
-        format!("They reported that in their statuses: {first}, and {second}.")
+    fn describe_claims(&self) -> Text {
+        let [first, second] = [&self.first, &self.second].map(|one| text!("{} at {}", one.node, moment(one.time_ns)));
+        text!("They reported that in their statuses: {first}, and {second}.")
     }
 
-    pub(crate) fn describe_digests(&self) -> String {
+    pub(crate) fn describe_digests(&self) -> Text {
         let [first, second] = [&self.first, &self.second].map(|one| {
-            let digest = one.status.digest.as_deref().unwrap_or_default();
-            format!("{} had digest {digest} at {}", one.node, moment(one.time_ns))
+            let digest = Text::data(one.status.digest.as_deref().unwrap_or_default());
+            text!("{} had digest {digest} at {}", one.node, moment(one.time_ns))
         });
-        format!("at applied index {}, {first}, but {second}", self.at)
+        text!("at applied index {}, {first}, but {second}", self.at)
     }
 }
 
 impl StuckFollower {
-    fn describe(&self) -> String {
+    fn describe(&self) -> Text {
         let [own, target] = [&self.follower, &self.leader].map(|one| one.status.progress().unwrap_or_default());
         let name = self.follower.status.applied.map_or("commit", |_| "applied");
-        format!(
+        text!(
             "{} stayed at {name} index {own} at least from {} to {}, although {} had already reached {target}",
             self.follower.node,
             moment(self.since_ns),
@@ -212,7 +212,7 @@ impl StuckFollower {
     }
 
     fn finding(&self) -> Finding {
-        let sentence = format!(
+        let sentence = text!(
             "{} did not catch up with its leader. All nodes were connected and writes succeeded, but {}.",
             self.follower.node,
             self.describe()

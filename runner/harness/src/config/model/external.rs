@@ -162,7 +162,7 @@ fn stopped_model_result(operations: &[Operation], stop: StopReason) -> ModelResu
     let mut judgement = HistoryVerdict::from_counts(NAME, Consistency::Linearizable, operations);
     judgement.outcome = outcome;
     judgement.partitions = 0;
-    judgement.detail = detail;
+    judgement.detail = detail.into();
     ModelResult {
         judgement,
         sensitivity: None,

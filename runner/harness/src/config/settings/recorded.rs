@@ -10,13 +10,13 @@ use anyhow::{Context as _, bail, ensure};
 use itertools::Itertools as _;
 use serde::{Serialize as _, Serializer};
 use serde_json::{Map, Value};
-use tribunal_history::{Manifest, Record as _, Report};
+use tribunal_history::{Manifest, Record as _};
 use tribunal_reports::shell_word;
 use tribunal_world_process::System;
 
 use super::RunConfig;
 use super::secrets::redact_value;
-use super::stored::current_defect_names;
+use super::stored::{current_defect_names, requested_network};
 use super::values::Limit;
 use crate::config::quorum::suitable_workloads;
 
@@ -165,17 +165,6 @@ impl RunConfig {
             recorded.insert(flag, value);
         }
     }
-}
-
-/// Returns the `--network` in the command of the run in `dir`, or `None` if the run has left no report.
-fn requested_network(dir: &Path) -> Option<String> {
-    let report = Report::load_within(dir, "report.json").ok()?;
-    let words = report
-        .commands
-        .iter()
-        .filter_map(|command| shlex::split(command))
-        .flatten();
-    Some(words.skip_while(|word| word != "--network").nth(1).unwrap_or_default())
 }
 
 /// Formats recorded flags for a shell, each with a space before it.

@@ -1,4 +1,8 @@
-//! Converts the settings in run directories of earlier releases.
+//! Reads the settings that a run directory does not store as flags, and converts those of earlier releases.
+
+use std::path::Path;
+
+use tribunal_history::{Record as _, Report};
 
 /// The planted bugs that have been renamed, with their current names.
 const RENAMED_DEFECTS: [(&str, &str); 8] = [
@@ -19,6 +23,18 @@ pub fn current_defect_names(stored: &str) -> String {
         renamed.map_or(name, |(_, new)| new)
     });
     Vec::from_iter(names).join(",")
+}
+
+/// Returns the `--network` that the run in `dir` was asked for, or `None` if it has left no report. Its `run.json` has the
+/// network that its machine chose, so only the stored command says this.
+pub(super) fn requested_network(dir: &Path) -> Option<String> {
+    let report = Report::load_within(dir, "report.json").ok()?;
+    let words = report
+        .commands
+        .iter()
+        .filter_map(|command| shlex::split(command))
+        .flatten();
+    Some(words.skip_while(|word| word != "--network").nth(1).unwrap_or_default())
 }
 
 #[cfg(all(test, feature = "bundled"))]

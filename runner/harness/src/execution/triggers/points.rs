@@ -55,7 +55,7 @@ pub(super) fn is_log_point(name: &str) -> bool {
 }
 
 /// Returns true if the point is a rename or a delete, which destroy the old state.
-pub(super) fn is_destructive(name: &str) -> bool {
+fn is_destructive(name: &str) -> bool {
     matches!(name.split(' ').nth(1), Some("rename" | "delete"))
 }
 

@@ -8,8 +8,9 @@ use rand::Rng;
 use rand::seq::IteratorRandom as _;
 use tribunal_world_process::disk::ClusterNames;
 
-use super::points::{CrashPointCounts, is_destructive, is_log_point};
+use super::points::{CrashPointCounts, is_log_point};
 use super::scenario::{Scenario, ScenarioLimits, ScenarioSetup, ScenarioStep};
+use crate::config::nemesis::trigger::Event;
 
 /// Number of log lines that are armed in a recovery. With more, only the banner of a starting node would be hit.
 const LOGS_ARMED: usize = 3;
@@ -40,9 +41,14 @@ enum PointClass {
 
 impl PointClass {
     fn from_point((is_restarted, name): &RecoveryPoint) -> Self {
-        match name {
-            name if is_log_point(name) => Self::Log,
-            name if *is_restarted && name.starts_with("after ") && is_destructive(name) => Self::Destructive,
+        // The name of a point is the event of a trigger.
+        match name.parse() {
+            _ if is_log_point(name) => Self::Log,
+            Ok(Event::File {
+                is_before: false,
+                operation: "rename" | "delete",
+                ..
+            }) if *is_restarted => Self::Destructive,
             _ => Self::File,
         }
     }

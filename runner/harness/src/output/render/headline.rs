@@ -72,8 +72,7 @@ pub fn describe_finding(finding: &Finding) -> String {
     let key = finding.key.as_ref().map(|key| format!("key {key}"));
     match (model.map(Consistency::violated), finding.class) {
         (_, AnomalyClass::BrokenPromise) | (None, AnomalyClass::WrongAnswer | AnomalyClass::NotLinearizable) => {
-            let first = finding.sentence.split(". ").next().unwrap_or_default();
-            first.trim_end_matches('.').to_owned()
+            finding.sentence.first_sentence().to_owned()
         }
         (Some(violated), _) if violated == title => key.map_or(violated, |key| format!("{title} · {key}")),
         (Some(violated), _) => match key {

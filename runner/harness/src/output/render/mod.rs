@@ -10,9 +10,8 @@ use std::path::Path;
 
 use itertools::Itertools as _;
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{AnomalyClass, Event, Finding, Outcome, Property, Report};
+use tribunal_history::{Event, Finding, Property, Report, Text};
 use tribunal_reports::log_clues::{self, Warnings};
-use tribunal_reports::outage::{FailedRun, add_excerpt};
 use tribunal_reports::{EXCEPTIONS_PROPERTY, EXCEPTIONS_TITLE, VERSION_PROPERTY};
 use tribunal_world_process::cluster::PowerLoss;
 use tribunal_world_process::system::file::SystemFile;
@@ -21,20 +20,16 @@ pub use self::headline::describe_finding;
 pub use self::headline::headline;
 use self::lanes::ClusterView;
 use self::power_failures::PowerFailures;
-use super::exceptions::survived_exceptions;
 use super::results::{RenderedTest, TestResults};
 use crate::checks::observations::ENDED_BEFORE_FINAL_READS;
 use crate::checks::status::StatusLog;
 use crate::verdict::outcome::ExitPolicy;
-use crate::verdict::{Assessed, BuiltInProperty, Cause, Excuse, Note, harness_status, identify_failures};
+use crate::verdict::{Assessed, Cause, Excuse, Note, TestFailure, harness_status};
 use tribunal_reports::NodeLanes;
 use tribunal_world_process::system::file::StatusChecks;
 
 /// Number of findings that get evidence. Further ones nearly always have the same.
 const FINDINGS_MAX: usize = 20;
-
-/// Number of different crashes that get a finding.
-const CRASHES_MAX: usize = 5;
 
 /// What a report can draw on beside the results.
 #[derive(Clone, Copy, Default)]
@@ -77,7 +72,7 @@ struct ExplainedFindings {
 pub fn property(assessed: &Assessed) -> Property {
     Property {
         id: assessed.id().to_owned(),
-        title: assessed.title().as_text_to_render().to_owned(),
+        title: assessed.title().as_text_to_render().to_string(),
         class: assessed.class(),
         verdict: assessed.verdict(),
         detail: detail_from(assessed.note(), assessed),
@@ -92,7 +87,12 @@ impl From<Assessed> for Property {
 
 /// Returns a note on its own, for an error or a notice.
 pub fn sentence(note: &Note) -> String {
-    note.as_text_to_render().to_owned()
+    note.as_text_to_render().to_string()
+}
+
+/// Returns a note as a part of another sentence.
+pub(super) fn note_text(note: &Note) -> &Text {
+    note.as_text_to_render()
 }
 
 /// Completes a note with what the user can do about the gap, if the property has one.
@@ -114,41 +114,28 @@ fn detail_from(note: &Note, assessed: &Assessed) -> String {
 }
 
 impl TestResults {
-    /// Returns the report.
-    pub fn render(mut self, policy: &ExitPolicy, sources: Sources<'_>) -> RenderedTest {
-        self.causes.resize(self.findings.len(), None);
-        if let Some(nodes) = sources.real_nodes {
-            self.add_outage_findings(nodes);
-            self.course.exceptions = survived_exceptions(nodes.events, nodes.dir, self.run.nodes, &self.course.exits);
-        }
-        let mut failures = identify_failures(&self.properties, &self.findings, &self.causes);
+    /// Returns the report of results with these failures.
+    pub(super) fn into_report(
+        mut self,
+        mut failures: Vec<TestFailure>,
+        policy: &ExitPolicy,
+        sources: Sources<'_>,
+    ) -> RenderedTest {
+        self.name_nodes(sources.node_names);
 
-        let reword = |text: &str| node_names::with_names(text, sources.node_names);
         let explained = self.explain_findings(sources);
         for failure in &mut failures {
             failure.finding = failure.finding.map(|index| explained.positions[index]);
         }
-        let findings = explained.findings.into_iter().map(|finding| Finding {
-            sentence: reword(&finding.sentence),
-            context: reword(&finding.context),
-            ..finding
-        });
-        let findings = findings.collect();
 
         let mut properties = [&self.properties[..], &self.notes(sources)].concat();
-        for property in &mut properties {
-            property.reword(|note| reword(note.as_text_to_render()).into());
-        }
         properties.extend(node_names::legend(sources.node_names));
 
-        for fault in &mut self.faults {
-            fault.detail = node_names::with_names(&fault.detail, sources.node_names);
-        }
         let report = Report {
-            verdict: policy.verdict(self.outcome(), reword(&self.headline)),
+            verdict: policy.verdict(self.outcome(), self.headline.clone()),
             run: self.run,
             properties: properties.iter().map(property).collect(),
-            findings,
+            findings: explained.findings,
             operations: self.operations,
             faults: self.faults,
             leaders: self.leaders,
@@ -162,45 +149,6 @@ impl TestResults {
             failures,
             lanes: explained.lanes,
             course: self.course,
-        }
-    }
-
-    /// Adds a finding for each different crash, or else one for an outage, whose cause only the logs can name.
-    fn add_outage_findings(&mut self, nodes: RealNodes<'_>) {
-        let violated = |wanted: BuiltInProperty| {
-            let mut all = self.properties.iter();
-            all.position(|one| wanted.matches(one) && one.verdict() == Outcome::Fail)
-        };
-        let run = || FailedRun::new(&self.faults, nodes.events, nodes.dir);
-        let has_crash = violated(BuiltInProperty::NoCrash).is_some();
-        let outages = [BuiltInProperty::Recovery, BuiltInProperty::Followers].map(violated);
-
-        if has_crash {
-            let run = run();
-            let exits = self.course.exits.iter().map(|exit| (exit, Cause::of_exit(exit)));
-            let exits = exits.unique_by(|(_, cause)| cause.parts().to_vec()).take(CRASHES_MAX);
-            let crashes = exits.filter_map(|(exit, cause)| Some((run.crash_finding(exit)?, Some(cause))));
-            let (findings, causes): (Vec<_>, Vec<_>) = crashes.unzip();
-
-            // As in the headline, only a violated invariant comes before a crash.
-            let invariants = self.findings.iter();
-            let index = invariants
-                .take_while(|one| one.class == AnomalyClass::BrokenPromise)
-                .count();
-            self.findings.splice(index..index, findings);
-            self.causes.splice(index..index, causes);
-        }
-
-        for (rank, index) in outages.into_iter().flatten().enumerate() {
-            // A crash also explains an outage.
-            let outage = (!has_crash && rank == 0).then(|| run().outage_finding(&property(&self.properties[index])));
-            let (finding, error) = outage.unzip();
-
-            let cause = Cause::of_error(error.flatten().as_deref());
-            let cause = self.properties[index].causes().iter().fold(cause, Cause::and);
-            self.properties[index].set_causes(vec![cause]);
-            self.causes.extend(finding.as_ref().map(|_| None));
-            self.findings.extend(finding);
         }
     }
 
@@ -261,11 +209,7 @@ impl TestResults {
                     .exceptions
                     .iter()
                     .filter(|one| one.is_before(finding.time_ns));
-                add_excerpt(
-                    finding,
-                    EXCEPTIONS_TITLE,
-                    &exceptions.map(ToString::to_string).collect_vec(),
-                );
+                finding.add_excerpt(EXCEPTIONS_TITLE, &exceptions.map(ToString::to_string).collect_vec());
                 warnings.iter().for_each(|warnings| warnings.add_to(finding));
             }
         }

@@ -4,7 +4,6 @@ use itertools::Itertools as _;
 use tribunal_history::report::FaultSummary;
 use tribunal_history::{AnomalyClass, Finding};
 use tribunal_reports::NODE_SETUP_PROPERTY;
-use tribunal_reports::outage::add_excerpt;
 use tribunal_world_process::system::file::{Route, SystemFile};
 
 use crate::verdict::Assessed;
@@ -85,8 +84,7 @@ pub(super) fn add_likely_mistakes(findings: &mut [Finding], faults: &[FaultSumma
         .map(|(_, hint)| hint.to_owned())
         .collect_vec();
     if let Some(first) = findings.first_mut() {
-        add_excerpt(
-            first,
+        first.add_excerpt(
             "A violation needed no fault, so check the system file if it is new",
             &lines,
         );
@@ -94,6 +92,6 @@ pub(super) fn add_likely_mistakes(findings: &mut [Finding], faults: &[FaultSumma
         let former_leader = "It does not cover a former leader, which clients still ask. If that may be stale too, weaken `guarantees`.";
         let is_surprise = file.client.has_stale_followers && first.class == AnomalyClass::StaleRead;
         let lines = Vec::from_iter(is_surprise.then(|| former_leader.to_owned()));
-        add_excerpt(first, "The system file sets `stale_followers`", &lines);
+        first.add_excerpt("The system file sets `stale_followers`", &lines);
     }
 }

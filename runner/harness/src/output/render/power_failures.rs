@@ -7,7 +7,6 @@ use tribunal_history::operation::pair;
 use tribunal_history::text::listed;
 use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, NodeState, Operation};
-use tribunal_reports::outage::{add_excerpt, is_outage};
 
 use super::RealNodes;
 use crate::verdict::BuiltInProperty;
@@ -78,18 +77,14 @@ impl<'a> PowerFailures<'a> {
         let needs_cause = finding.property != BuiltInProperty::MajorityRecall.id();
         if needs_cause && (self.nodes == 1 || with_losses.count() > self.nodes / 2) {
             let cause = describe_lost_write(finding, &relevant, &self.operations, self.nodes == 1);
-            finding.sentence.extend(cause);
+            finding.sentence += cause.unwrap_or_default();
         }
 
         let lines = relevant.iter().flat_map(|one| {
             let losses = one.losses.iter();
             losses.map(|loss| format!("{} at {}: {loss}", one.node, moment(one.time_ns)))
         });
-        add_excerpt(
-            finding,
-            "Unsynced changes that power failures discarded",
-            &lines.collect_vec(),
-        );
+        finding.add_excerpt("Unsynced changes that power failures discarded", &lines.collect_vec());
     }
 }
 
@@ -106,7 +101,7 @@ fn relevant_to<'a>(
         .map(|one| one.invoked_ns)
         .min()
         .filter(|_| finding.operations.len() > 1);
-    let delay_ns = if is_outage(finding) && crashed.is_none() {
+    let delay_ns = if finding.is_outage() && crashed.is_none() {
         KILL_DELAY_NS
     } else {
         0

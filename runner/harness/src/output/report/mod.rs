@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tribunal_history::file::replace;
-use tribunal_history::report::{RunOutcome, RunSummary};
+use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
 use tribunal_history::{Event, Finding, Outcome, Record as _, Report, Sequence};
 use tribunal_reports::TraceStates;
 
@@ -79,6 +79,11 @@ pub(crate) fn evaluate_run(
         ..draft
     };
 
+    // The headline is made of the findings and the notes, and needs their names.
+    if let Some(compose) = spec.system.file.as_ref().and_then(|file| file.compose.as_ref()) {
+        draft.name_nodes(&compose.services);
+    }
+
     // The error of a failed start has its own note.
     let verdict = draft.outcome();
     let is_incomplete =
@@ -108,6 +113,8 @@ pub struct ReportWithoutHistory {
     pub headline: String,
     pub properties: Vec<Assessed>,
     pub findings: Vec<Finding>,
+    /// The operations of the runs that it consists of, if any.
+    pub operations: Vec<FunctionCounts>,
     /// The steps of the model that led to each finding, and the states after them.
     pub traces: Vec<(Sequence, TraceStates)>,
     pub interrupted: bool,
@@ -135,7 +142,7 @@ impl ReportWithoutHistory {
         let has_own_gap = self
             .properties
             .iter()
-            .any(|one| BuiltInProperty::QuorumProbes.matches(one))
+            .any(|one| BuiltInProperty::QuorumProbes.matches(one) && one.gap().is_some())
             && !flags.allow_untested.contains(&CoverageGap::Exercised);
         if self.outcome() != RunOutcome::InsufficientCoverage || has_own_gap {
             return;
@@ -184,6 +191,7 @@ impl ReportWithoutHistory {
             headline: self.headline,
             properties: self.properties,
             findings: self.findings,
+            operations: self.operations,
             commands: vec![command],
             interrupted: self.interrupted,
             ..TestResults::new(run, &[], 0)
@@ -240,6 +248,7 @@ mod tests {
                 headline: SHORT.to_owned(),
                 properties: vec![held, gap],
                 findings: Vec::new(),
+                operations: Vec::new(),
                 traces: Vec::new(),
                 interrupted: false,
             };

@@ -18,7 +18,6 @@ use tribunal_history::text::{listed, plural};
 use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, DrawnOperation, Ending, FaultKind, Finding, NodeId, Operation};
 use tribunal_reports::log_clues::{announces_leader, election_lines};
-use tribunal_reports::outage::add_excerpt;
 use tribunal_reports::{LaneStep, NodeLanes, StepKind};
 
 use self::course::{ClusterCourse, Records, Step};
@@ -172,8 +171,8 @@ impl<'a> ClusterView<'a> {
         let lines = lines.collect_vec();
         let lanes = self.lanes(nearest_steps(steps, &subject, LANE_STEPS_MAX), &subject);
 
-        add_excerpt(finding, NodeLanes::STORY, &story);
-        add_excerpt(finding, NodeLanes::STEPS, &lines);
+        finding.add_excerpt(NodeLanes::STORY, &story);
+        finding.add_excerpt(NodeLanes::STEPS, &lines);
         Some(lanes)
     }
 

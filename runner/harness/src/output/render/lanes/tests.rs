@@ -111,7 +111,7 @@ fn violations_from_one_move_are_one_finding_with_their_story() {
         panic!("{:?}", rendered.report.findings)
     };
     assert_eq!(
-        finding.context.trim().lines().collect_vec(),
+        finding.full_context().trim().lines().collect_vec(),
         [
             "What happened",
             "The write a was sent to n1 (leader) at 1.500 s, and succeeded at 1.505 s.",

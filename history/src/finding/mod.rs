@@ -1,17 +1,24 @@
 //! Findings: proved violations, reduced until they can be understood.
 
+mod evidence;
+#[doc(hidden)]
+pub mod stored;
+
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use self::evidence::{Cycle, CycleTransaction, Dependency, DependencyKind, Evidence, Excerpt, WatchViolation};
 use crate::event::{Cause, Ending};
 use crate::id::{NodeId, ProcessId, Revision, Seq, Term};
 use crate::named_enum;
 use crate::picture::Picture;
 use crate::record::Record;
+use crate::text::Text;
 use crate::value::Value;
 
 /// A violation with its smallest explanation (`findings/<n>/finding.json`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(from = "stored::StoredFinding", into = "stored::StoredFinding")]
 pub struct Finding {
     /// Id of the violated property in the report.
     pub property: String,
@@ -20,9 +27,15 @@ pub struct Finding {
     /// The affected key, if there is one.
     pub key: Option<String>,
     /// Description for display, in a sentence or two: keys, clients, nodes, times.
-    pub sentence: String,
+    pub sentence: Text,
     /// Circumstances in one sentence: the active faults and the leader.
-    pub context: String,
+    pub context: Text,
+    /// The kind of its evidence.
+    #[doc(hidden)]
+    pub evidence: Evidence,
+    /// Lines from logs and other sources that support it.
+    #[doc(hidden)]
+    pub excerpts: Vec<Excerpt>,
     /// The operations that cannot all be correct, in order of invocation.
     pub operations: Vec<DrawnOperation>,
     /// State of the object before the first of them, as the rest of the history leaves it.
@@ -49,13 +62,15 @@ impl Record for Finding {
 
 impl Finding {
     /// Creates a finding for a violation of `property`, without key, operations and time.
-    pub fn new(property: impl Into<String>, class: AnomalyClass, sentence: impl Into<String>) -> Self {
+    pub fn new(property: impl Into<String>, class: AnomalyClass, sentence: impl Into<Text>) -> Self {
         Self {
             property: property.into(),
             class,
             key: None,
             sentence: sentence.into(),
-            context: String::new(),
+            context: Text::default(),
+            evidence: Evidence::Order,
+            excerpts: Vec::new(),
             operations: Vec::new(),
             state_before: Value::Null,
             longest_legal: Vec::new(),
@@ -67,6 +82,77 @@ impl Finding {
             },
             time_ns: 0,
             picture: None,
+        }
+    }
+
+    /// Returns the sentence, followed by the edges of a dependency cycle if it has one.
+    pub fn full_sentence(&self) -> Text {
+        Text::join(self.lines(), " ")
+    }
+
+    /// Returns the context, followed by the excerpts from logs and other sources, each after an empty line.
+    pub fn full_context(&self) -> String {
+        let mut context = self.context.to_string();
+        for Excerpt { heading, text } in &self.excerpts {
+            let separator = if text.is_empty() { "" } else { "\n" };
+            context += &format!("\n\n{heading}{separator}{text}");
+        }
+        context
+    }
+
+    /// Returns the sentence, and a line for each edge that it needs.
+    #[doc(hidden)]
+    pub fn lines(&self) -> Vec<Text> {
+        let mut lines = vec![self.sentence.clone()];
+        if let Evidence::Cycle(cycle) = &self.evidence
+            && cycle.lists_edges
+        {
+            lines.extend(cycle.transactions.iter().map(|one| one.edge.sentence()));
+        }
+        lines
+    }
+
+    /// Returns the transactions of its dependency cycle, or none if it has other evidence.
+    #[doc(hidden)]
+    pub fn cycle(&self) -> &[CycleTransaction] {
+        match &self.evidence {
+            Evidence::Cycle(cycle) => &cycle.transactions,
+            _ => &[],
+        }
+    }
+
+    /// Returns true if it shows an exit or an outage. It then only explains a property that has failed without it.
+    #[doc(hidden)]
+    pub fn is_outage(&self) -> bool {
+        matches!(self.evidence, Evidence::Exit | Evidence::Outage)
+    }
+
+    /// Adds an excerpt, unless it has no lines.
+    #[doc(hidden)]
+    pub fn add_excerpt(&mut self, heading: &str, lines: &[String]) {
+        // In a file, an empty line ends an excerpt.
+        let lines = lines.iter().flat_map(|line| line.lines());
+        let text = Vec::from_iter(lines.filter(|line| !line.is_empty())).join("\n");
+        if !text.is_empty() {
+            let heading = heading.to_owned();
+            self.excerpts.push(Excerpt { heading, text });
+        }
+    }
+
+    /// Gives each client the number that `number` returns for it, if any.
+    #[doc(hidden)]
+    pub fn renumber_clients(&mut self, number: impl Fn(ProcessId) -> Option<ProcessId>) {
+        for operation in &mut self.operations {
+            operation.process = number(operation.process).unwrap_or(operation.process);
+        }
+
+        let mut texts = vec![&mut self.sentence, &mut self.context];
+        texts.extend(self.blocked.iter_mut().map(|blocked| &mut blocked.why));
+        if let Evidence::Cycle(cycle) = &mut self.evidence {
+            texts.extend(cycle.transactions.iter_mut().map(|one| &mut one.edge.evidence));
+        }
+        for text in texts {
+            *text = text.with_client_numbers(&number);
         }
     }
 
@@ -156,7 +242,7 @@ pub struct Blocked {
     /// Index into the finding's `operations`.
     pub operation: usize,
     /// The reason, for display.
-    pub why: String,
+    pub why: Text,
 }
 
 /// Extent to which a counterexample was reduced.

@@ -1,6 +1,14 @@
-//! Formats counts for sentences. Values, revisions and other identifiers are never grouped.
+//! The material of sentences: typed text, and counts. Values, revisions and other identifiers are never grouped.
+
+mod shorten;
+mod typed;
 
 use std::fmt::Display;
+
+pub use tribunal_macros::split_format;
+
+pub use self::shorten::{shorten, shorten_phrase};
+pub use self::typed::{Argument, Part, PlainArgument, Text, ToText};
 
 /// Formats a count with thousands separators: `12,345`.
 pub fn grouped(count: impl Display) -> String {

@@ -1,0 +1,130 @@
+//! The evidence of a finding, from which its sentence, its picture and its ID are made.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Text, text};
+
+/// The kind of evidence that a finding has, with the data that only this kind needs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Evidence {
+    /// Its operations have no legal order, or its picture shows a violated invariant.
+    #[default]
+    Order,
+    /// Its transactions depend on each other.
+    Cycle(Cycle),
+    /// A watch of the stream at this index among its operations went wrong.
+    Watch(usize, WatchViolation),
+    /// A node exited by itself.
+    Exit,
+    /// The cluster did not serve.
+    Outage,
+}
+
+/// A cycle of dependencies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cycle {
+    /// The transactions, in order.
+    pub transactions: Vec<CycleTransaction>,
+    /// True if the finding's sentence needs the edges after it. That of a stale read does not.
+    pub lists_edges: bool,
+}
+
+/// A transaction of a cycle.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CycleTransaction {
+    /// Index into the finding's `operations`.
+    pub operation: usize,
+    /// The label of each step, with true if the step is an end of an edge.
+    pub steps: Vec<(String, bool)>,
+    /// The edge to the next transaction.
+    pub edge: Dependency,
+}
+
+/// An edge of a dependency cycle.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dependency {
+    /// Number of the earlier transaction, from 1.
+    pub from: usize,
+    /// Number of the later transaction.
+    pub to: usize,
+    /// Kind of the dependency.
+    pub kind: DependencyKind,
+    /// The key, unless the edge comes from the order of a client or from real time.
+    pub key: Option<String>,
+    /// The observations that prove the edge, as the end of a sentence.
+    pub evidence: Text,
+}
+
+crate::named_enum! {
+    /// The reason why one transaction precedes another.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum DependencyKind: Option<[bool; 2]> {
+        /// The later one overwrote a write of the earlier one.
+        WriteWrite = "write-write" => Some([false, false]),
+        /// The later one read a write of the earlier one.
+        WriteRead = "write-read" => Some([false, true]),
+        /// The earlier one missed a write of the later one.
+        ReadWrite = "read-write" => Some([true, false]),
+        /// One client ran both.
+        #[serde(rename = "session order")]
+        Session = "session order" => None,
+        /// The earlier one ended before the later one began.
+        #[serde(rename = "real time")]
+        RealTime = "real time" => None,
+    }
+}
+
+impl Dependency {
+    /// Returns true if a step of the transaction between two edges is an end of one of them. `is_on` says whether the
+    /// step concerns a key.
+    pub fn is_formed_by([incoming, outgoing]: [&Self; 2], is_read: bool, is_on: impl Fn(&str) -> bool) -> bool {
+        [(outgoing, 0), (incoming, 1)].into_iter().any(|(edge, end)| {
+            // For each end of an edge, the details say whether it is a read.
+            edge.kind.details().is_some_and(|reads| reads[end] == is_read) && edge.key.as_deref().is_some_and(&is_on)
+        })
+    }
+
+    /// Returns the kind with the key: `write-read on k3`.
+    pub fn label(&self) -> Text {
+        match &self.key {
+            Some(key) => text!("{} on {}", self.kind.name(), Text::data(key)),
+            None => self.kind.name().into(),
+        }
+    }
+
+    /// Returns a sentence such as `T1 must precede T2 (write-read on k3): T2 read …`.
+    pub fn sentence(&self) -> Text {
+        let Self { from, to, evidence, .. } = self;
+        text!("T{from} must precede T{to} ({}): {evidence}.", self.label())
+    }
+}
+
+/// The place at which a watch went wrong.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatchViolation {
+    /// ID of the watch in its stream, from 1.
+    pub watch: i64,
+    /// The revision that was missed or delivered incorrectly.
+    pub revision: i64,
+    /// What the watch did, as the end of a sentence.
+    pub what: String,
+}
+
+impl WatchViolation {
+    /// Returns a clause such as `at revision 7, watch 2 of this stream never received …`.
+    pub fn clause(&self) -> Text {
+        let Self { watch, revision, what } = self;
+        text!("at revision {revision}, watch {watch} of this stream {what}")
+    }
+}
+
+/// Lines that support a finding, such as the last output of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Excerpt {
+    /// The heading.
+    pub heading: String,
+    /// The lines, none of which is empty.
+    pub text: String,
+}
