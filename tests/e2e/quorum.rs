@@ -83,7 +83,7 @@ fn pass_states_the_promise_that_was_probed_and_counts_its_operations() {
     );
 
     let latest = dir.path().join("runs/quorum/latest");
-    let part = Report::load(&latest.join("3-nodes/latest/report.json")).expect("the report of the run");
+    let part = Report::load(&latest.join("3-nodes/report.json")).expect("the report of the run");
     assert!(
         part.operations.iter().any(|counts| counts.ok > 0),
         "{:?}",
