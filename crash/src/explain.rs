@@ -1,6 +1,7 @@
 //! Explains a failing crash state: where the crash came, what it lost, which sync is missing, and whether ext4 can do that.
 
 use itertools::Itertools as _;
+use tribunal_history::Text;
 use tribunal_world_process::disk::FileOperation;
 
 use super::execution_record::TourLog;
@@ -106,12 +107,11 @@ pub(super) fn describe_tour_until(tour: &TourLog, time_ns: u64) -> (String, Stri
 }
 
 fn crash_sentence(subject: &str, state: &CrashState) -> String {
-    let mut losses = describe_data_losses(state)
-        .into_iter()
-        .map(|loss| match loss.strip_prefix("on ") {
-            Some(of_node) => format!(". On {of_node}"),
-            None => format!(", and {loss}"),
-        });
+    let losses = describe_data_losses(state).into_iter();
+    let mut losses = losses.map(|loss| match state.recording.is_cluster() {
+        true => format!(". {}", Text::from(loss).capitalized()),
+        false => format!(", and {loss}"),
+    });
     format!("{subject} {}{}.", describe_crash_point(state), losses.join(""))
 }
 
