@@ -11,6 +11,7 @@ mod evidence;
 mod findings;
 mod foreign;
 mod ignored_settings;
+mod layers;
 mod manual;
 mod mappings;
 mod model;

@@ -8,8 +8,6 @@ use tribunal_maelstrom::Body;
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::v3lockpb;
 
-use crate::watch::{WatchRequests, WatchResult};
-
 /// A request of etcd's v3 API, or a message to a client that runs as a process of its own.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
@@ -79,6 +77,24 @@ pub enum Service {
     Unlock(v3lockpb::UnlockRequest),
     /// Revokes a lease.
     LeaseRevoke(pb::LeaseRevokeRequest),
+}
+
+/// The requests of a client on one watch stream.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct WatchRequests {
+    /// The requests, each with the time after the opening of the stream at which it is sent, in order of time.
+    pub requests: Vec<(Duration, pb::WatchRequest)>,
+    /// The time that the client listens.
+    pub listens: Duration,
+}
+
+/// The result of a watch stream.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct WatchResult {
+    /// The responses, in order.
+    pub responses: Vec<pb::WatchResponse>,
+    /// The reason why the stream ended before its client stopped listening, if it did.
+    pub broken: Option<String>,
 }
 
 /// The response to a [`Service`], of the same kind.

@@ -332,7 +332,8 @@ mod tests {
 
     use super::*;
     use crate::recorder::Reply;
-    use crate::register::{Register, RegisterSettings};
+    use crate::register::Register;
+    use crate::register_settings::RegisterSettings;
 
     fn operations(keys: u32, has_write_once_keys: bool, completion: &Completion) -> Vec<Op> {
         let lane = ClientIndex { index: 3, count: 12 };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::generator::{ClientIndex, Generator};
-use crate::register::RegisterSettings;
+use crate::register_settings::RegisterSettings;
 
 /// A kind of test traffic. A runner knows a workload only through this trait.
 ///
@@ -107,10 +107,10 @@ pub struct GeneratorContext {
     pub read_share: Option<f64>,
     /// The keys of transactions, if all clients of the run move to new ones together.
     #[doc(hidden)]
-    pub key_rotation: Option<crate::KeyRotation>,
+    pub key_rotation: Option<crate::rotation::KeyRotation>,
     /// Receives the roles of the functions of a user's workload.
     #[doc(hidden)]
-    pub roles: crate::FunctionRoles,
+    pub roles: crate::roles::FunctionRoles,
     /// True if the client sends a compare-and-set with the version that it has read, in place of the value.
     #[doc(hidden)]
     pub has_versions: bool,
@@ -134,7 +134,7 @@ impl GeneratorContext {
             key_rotation: None,
             has_versions: false,
             has_key_limit: false,
-            roles: crate::FunctionRoles::default(),
+            roles: crate::roles::FunctionRoles::default(),
         }
     }
 }

@@ -6,7 +6,6 @@ use tribunal_proto::etcdserverpb::compare::{CompareResult, CompareTarget, Target
 use tribunal_proto::etcdserverpb::request_op::Request;
 use tribunal_proto::mvccpb::KeyValue;
 
-use crate::classify::Access;
 use crate::client::Call;
 use crate::generator::BadReply;
 
@@ -77,22 +76,4 @@ pub(crate) fn expect_single_key<'a>(
             kvs.len()
         ))),
     }
-}
-
-/// Returns whether a request may change the store.
-pub(crate) fn call_access(call: &Call) -> Access {
-    match call {
-        Call::Range(_) => Access::Read,
-        Call::Txn(request) if is_read_only(request) => Access::Read,
-        _ => Access::Write,
-    }
-}
-
-fn is_read_only(txn: &pb::TxnRequest) -> bool {
-    let mut operations = txn.success.iter().chain(&txn.failure);
-    operations.all(|operation| match &operation.request {
-        Some(Request::RequestTxn(nested)) => is_read_only(nested),
-        Some(Request::RequestRange(_)) | None => true,
-        Some(_) => false,
-    })
 }

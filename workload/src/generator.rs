@@ -7,10 +7,10 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::{Cause, Value, named_enum};
 use tribunal_proto::etcdserverpb as pb;
+use tribunal_proto::etcdserverpb::request_op::Request;
 
 use crate::classify::Access;
 use crate::client::{Call, Response, Service, ServiceResponse};
-use crate::etcd::call_access;
 use crate::recorder::Completion;
 use crate::write_kind::WriteKind;
 
@@ -172,6 +172,24 @@ pub trait Generator: Send + 'static {
 
     /// Returns keys that exist from the start, for probing the cluster.
     fn keys(&self) -> Vec<String>;
+}
+
+/// Returns whether a request may change the store.
+fn call_access(call: &Call) -> Access {
+    match call {
+        Call::Range(_) => Access::Read,
+        Call::Txn(request) if is_read_only(request) => Access::Read,
+        _ => Access::Write,
+    }
+}
+
+fn is_read_only(txn: &pb::TxnRequest) -> bool {
+    let mut operations = txn.success.iter().chain(&txn.failure);
+    operations.all(|operation| match &operation.request {
+        Some(Request::RequestTxn(nested)) => is_read_only(nested),
+        Some(Request::RequestRange(_)) | None => true,
+        Some(_) => false,
+    })
 }
 
 /// A response that does not fit the request, with a description of the mismatch.

@@ -40,6 +40,7 @@ mod ranges;
 pub mod recorder;
 #[doc(hidden)]
 pub mod register;
+mod register_settings;
 #[doc(hidden)]
 pub mod requests;
 mod roles;
@@ -76,7 +77,9 @@ pub(crate) use lock::Locks;
 pub use messages::{Function, MessageSettings, Messages};
 pub use recorder::{Completion, Recorder, Reply};
 #[doc(hidden)]
-pub use register::{Mix, Register, RegisterSettings};
+pub use register::Register;
+#[doc(hidden)]
+pub use register_settings::{Mix, RegisterSettings};
 #[doc(hidden)]
 pub use requests::Requests;
 #[doc(hidden)]
@@ -84,10 +87,13 @@ pub use roles::{FunctionRoles, Role};
 #[doc(hidden)]
 pub use rotation::KeyRotation;
 #[doc(hidden)]
-pub use watch::{WatchRequests, WatchResult, WatchStream, Watches};
+pub use watch::{WatchStream, Watches};
 #[doc(hidden)]
 pub use worker::{Counts, Performed, Settings, Worker};
 #[doc(hidden)]
 pub use write_kind::WriteKind;
 #[doc(hidden)]
-pub use {client::Exchange, rpc::recordable_value};
+pub use {
+    client::{Exchange, WatchRequests, WatchResult},
+    rpc::recordable_value,
+};

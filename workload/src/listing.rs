@@ -15,20 +15,12 @@ use crate::classify::Access;
 use crate::client::{Call, Response};
 use crate::definition::GeneratorContext;
 use crate::generator::{BadReply, Generator, Next, Op, UniqueValues, Workload};
-use crate::messages::{Function, read_function, write_function};
 use crate::recorder::Completion;
 use crate::rpc;
 use crate::write_kind::WriteKind;
 
 /// Largest number of elements that a client keeps, so that listings stay short and can be frequent.
 const ELEMENTS_MAX: usize = 12;
-
-/// The functions of its clients.
-pub(crate) const FUNCTIONS: &[Function] = &[
-    write_function("add", 1),
-    write_function("remove", 1),
-    read_function("list", 1),
-];
 
 pub(crate) fn generator(context: &GeneratorContext) -> Box<dyn Generator> {
     Box::new(ListingGenerator {

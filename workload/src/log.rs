@@ -19,9 +19,9 @@ use tribunal_maelstrom::{Body, json};
 use crate::classify::Access;
 use crate::client::{Call, Response};
 use crate::definition::GeneratorContext;
-use crate::generator::{BadReply, Generator, Next, Op, UniqueValues, key_name};
+use crate::generator::{BadReply, Generator, Next, Op, UniqueValues, Workload, key_name};
 use crate::maelstrom::kafka::{parse_offsets, parse_polled_messages};
-use crate::messages::{Function, read_function, write_function};
+use crate::messages::Function;
 use crate::recorder::Completion;
 use crate::rpc;
 
@@ -34,17 +34,10 @@ const REWIND_MAX: i64 = 20;
 /// Time before the final polls. A log may acknowledge a message before consumers can see it.
 pub(crate) const RECOVERY_TIME: Duration = Duration::from_secs(3);
 
-/// The functions of its clients. A `consume` moves the group's position, so it counts as a write.
-pub(crate) const FUNCTIONS: &[Function] = &[
-    write_function("send", 50),
-    read_function("poll", 35),
-    write_function("consume", 15).optional(),
-];
-
 pub(crate) fn generator(context: &GeneratorContext) -> Box<dyn Generator> {
     let is_listed = |function: &&Function| context.functions.as_ref().is_none_or(|all| all.contains(function.name));
     Box::new(LogGenerator {
-        functions: FUNCTIONS.iter().filter(is_listed).copied().collect(),
+        functions: Workload::Log.functions().iter().filter(is_listed).copied().collect(),
         read_share: context.read_share,
         prefix: context.key_prefix.clone(),
         keys: context.settings.keys.get(),

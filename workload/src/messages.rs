@@ -74,7 +74,7 @@ impl Function {
     }
 }
 
-pub(crate) const fn read_function(name: &'static str, weight: u32) -> Function {
+const fn read_function(name: &'static str, weight: u32) -> Function {
     Function {
         name,
         access: Access::Read,
@@ -83,7 +83,7 @@ pub(crate) const fn read_function(name: &'static str, weight: u32) -> Function {
     }
 }
 
-pub(crate) const fn write_function(name: &'static str, weight: u32) -> Function {
+const fn write_function(name: &'static str, weight: u32) -> Function {
     Function {
         access: Access::Write,
         ..read_function(name, weight)
@@ -99,6 +99,17 @@ const REGISTER: [Function; 5] = [
     write_function("cas", 20).optional(),
     write_function("create", 0).optional(),
     write_function("remove", 0).optional(),
+];
+/// A `consume` moves the group's position, so it counts as a write.
+const LOG: [Function; 3] = [
+    write_function("send", 50),
+    read_function("poll", 35),
+    write_function("consume", 15).optional(),
+];
+const LISTING: [Function; 3] = [
+    write_function("add", 1),
+    write_function("remove", 1),
+    read_function("list", 1),
 ];
 const COUNTER: [Function; 2] = [read_function("read", 50), write_function("add", 50)];
 const QUEUE: [Function; 4] = [
@@ -123,8 +134,8 @@ impl Workload {
             Self::Queue => &QUEUE,
             Self::UniqueIds => &UNIQUE_IDS,
             Self::Append | Self::RwRegister => &APPEND,
-            Self::Log => crate::log::FUNCTIONS,
-            Self::Listing => crate::listing::FUNCTIONS,
+            Self::Log => &LOG,
+            Self::Listing => &LISTING,
             Self::Bank => &BANK,
             Self::Requests | Self::Lease | Self::Watch | Self::Lock | Self::Kubernetes => &[],
         }

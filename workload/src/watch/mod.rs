@@ -33,7 +33,7 @@ use crate::requests::recorded::{self as requests, function, number_field};
 use crate::requests::{END, list_keys_call, op_from_call};
 use final_watch::{FINAL_WATCH, FinalWatch};
 use recorded::{Plan, WATCH};
-pub use stream::{WatchRequests, WatchResult, WatchStream, listen};
+pub use stream::{WatchStream, listen};
 
 /// Maximum distance of a watch's start or a compaction's revision before the newest one.
 const REVISIONS_BACK_MAX: i64 = 30;

@@ -31,7 +31,7 @@ use tribunal_proto::etcdserverpb::watch_request::RequestUnion;
 use tribunal_proto::mvccpb::Event;
 use tribunal_proto::mvccpb::event::EventType;
 
-use super::stream::{WatchRequests, WatchResult};
+use crate::client::{WatchRequests, WatchResult};
 use crate::requests::recorded::{FieldsBuilder, bytes_field, encode_key_value, encode_text, flag_field, number_field};
 
 /// The name of the function in histories.

@@ -2,34 +2,15 @@
 
 use std::collections::VecDeque;
 use std::future::Future;
-use std::time::Duration;
 
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_proto::etcdserverpb as pb;
 
-use crate::client::Failure;
+use crate::client::{Failure, WatchRequests, WatchResult};
 
 /// Maximum number of events that a client keeps of one stream. It then stops listening, so that no store can fill its
 /// memory.
 const EVENTS_MAX: usize = 100_000;
-
-/// The requests of a client on one watch stream.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct WatchRequests {
-    /// The requests, each with the time after the opening of the stream at which it is sent, in order of time.
-    pub requests: Vec<(Duration, pb::WatchRequest)>,
-    /// The time that the client listens.
-    pub listens: Duration,
-}
-
-/// The result of a watch stream.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct WatchResult {
-    /// The responses, in order.
-    pub responses: Vec<pb::WatchResponse>,
-    /// The reason why the stream ended before its client stopped listening, if it did.
-    pub broken: Option<String>,
-}
 
 /// An open watch stream.
 pub trait WatchStream: Send {
