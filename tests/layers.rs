@@ -85,6 +85,7 @@ const WORKLOAD_LAYERS: Layers = Layers {
         "rotation",
         "write_kind",
         "lie",
+        "stored",
         "classify",
         "roles",
         "generator",

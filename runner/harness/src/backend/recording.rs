@@ -163,7 +163,7 @@ mod tests {
             load: &MachineLoad::default(),
         };
         let evaluated = evaluate(spec, ClosedRecording::File { path, count }, |checked| {
-            evaluate_run(finished, checked, String::new(), Vec::new())
+            evaluate_run(finished, checked, String::new(), Vec::new(), &[])
         });
         let (results, events) = evaluated.expect("a history");
         (

@@ -114,7 +114,7 @@ impl Test {
     /// Evaluates the run in `dir`.
     pub(crate) fn evaluate(&self, dir: &Path, finished: FinishedRun<'_>, checked: CheckedHistory<'_>) -> TestResults {
         let (name, commands) = self.backend.driver().name_and_commands(finished.spec, dir);
-        report::evaluate_run(finished, checked, name, commands)
+        report::evaluate_run(finished, checked, name, commands, self.report_sources().node_names)
     }
 
     /// Returns what each report of this test draws on.

@@ -234,7 +234,7 @@ mod tests {
             differ
                 .finding(7)
                 .unwrap()
-                .context
+                .full_context()
                 .ends_with("1 line on n1 and n3, but not on n2:\n  2")
         );
         let silent = NodeDumps {

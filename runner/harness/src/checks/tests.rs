@@ -171,6 +171,7 @@ fn run(steps: &str, change: impl FnOnce(&mut Run)) -> Report {
         CheckedHistory::check_in_memory(spec, &history(steps)),
         String::new(),
         Vec::new(),
+        &[],
     )
     .render(&ExitPolicy::default(), crate::output::Sources::default())
     .report

@@ -32,6 +32,7 @@ pub(crate) fn evaluate_run(
     checked: CheckedHistory<'_>,
     name: String,
     commands: Vec<String>,
+    node_names: &[String],
 ) -> TestResults {
     let FinishedRun { spec, seen, load, .. } = finished;
     let end_ns = checked.events.last().map_or(0, Event::time_ns);
@@ -80,9 +81,7 @@ pub(crate) fn evaluate_run(
     };
 
     // The headline is made of the findings and the notes, and needs their names.
-    if let Some(compose) = spec.system.file.as_ref().and_then(|file| file.compose.as_ref()) {
-        draft.name_nodes(&compose.services);
-    }
+    draft.name_nodes(node_names);
 
     // The error of a failed start has its own note.
     let verdict = draft.outcome();

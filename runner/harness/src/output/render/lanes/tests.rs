@@ -138,7 +138,7 @@ fn divergence_after_the_write_is_part_of_its_story() {
     assert_eq!(rendered.report.findings.len(), 1);
     assert!(
         rendered.report.findings[0]
-            .context
+            .full_context()
             .contains("at applied index 7, n1 had digest x at 1.700 s")
     );
     assert!(rendered.failures.len() == 2 && rendered.failures.iter().all(|failure| failure.finding == Some(0)));
