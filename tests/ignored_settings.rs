@@ -157,8 +157,13 @@ fn templates_have_no_ignored_keys() {
 
 fn assert_template_is_silent(directory: &TempDir, flags: &str) {
     assert_warns(directory, &format!("init toy {flags}"), &[]);
-    let file = SystemFiles::default()
-        .load(&directory.path().join("toy/store.toml"))
-        .expect(flags);
+    let text = fs::read_to_string(directory.path().join("toy/store.toml")).expect(flags);
+    let options = if text.contains("{option.password}") {
+        ":password=example-pw"
+    } else {
+        ""
+    };
+    let path = directory.path().join(format!("toy/store.toml{options}"));
+    let file = SystemFiles::default().load(&path).expect(flags);
     assert_eq!(ignored_keys(&file), [], "{flags}");
 }

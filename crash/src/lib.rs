@@ -124,7 +124,7 @@ impl SharedSearchState {
     fn add_worker_if_idle(&self, limit: &mut JobLimit) {
         let admitted = self.admitted_workers.load(Ordering::SeqCst);
         if self.recovering_workers.load(Ordering::SeqCst) * 3 < admitted * 2 {
-            *limit = JobLimit::new();
+            *limit = JobLimit::default();
         } else if self.time_left() > Some(time_needed_by_new_worker(lock(&self.results).longest_recording)) {
             self.admitted_workers
                 .fetch_max(limit.current(admitted), Ordering::SeqCst);
@@ -137,7 +137,10 @@ fn time_needed_by_new_worker(longest_recording: Duration) -> Duration {
     (2 * longest_recording).max(ADMISSION_TIME_MIN)
 }
 
-/// Runs a crash test, writes its report, and also returns a summary of each finding. A test of a series has one worker,
+/// The report of a crash test, its directory, and a summary of each finding.
+type CrashTestResult = Result<(Report, PathBuf, Vec<FindingSummary>), RunError>;
+
+/// Runs a crash test, and writes its report. A test of a series has one worker,
 /// since its caller decides how many clusters run at once. The future is boxed, so that only this crate compiles it.
 pub fn run<'a>(
     test: &'a Test,
@@ -145,7 +148,7 @@ pub fn run<'a>(
     policy: &'a ExitPolicy,
     progress: &'a dyn Progress,
     interrupt: BoxFuture<'static, ()>,
-) -> LocalBoxFuture<'a, Result<(Report, PathBuf, Vec<FindingSummary>), RunError>> {
+) -> LocalBoxFuture<'a, CrashTestResult> {
     Box::pin(run_and_report(test, series, policy, progress, interrupt))
 }
 
@@ -155,7 +158,7 @@ async fn run_and_report(
     policy: &ExitPolicy,
     progress: &dyn Progress,
     mut interrupt: BoxFuture<'static, ()>,
-) -> Result<(Report, PathBuf, Vec<FindingSummary>), RunError> {
+) -> CrashTestResult {
     let (dir, _, digests) = files::create_run_dir(test)?;
     let plan = CrashPlan::from_spec(&test.spec);
     let obstacle = plan.inapplicable_reason(&test.spec);
@@ -190,7 +193,7 @@ async fn run_and_report(
         move || run_on_new_thread(|| shared.run_workers())
     }));
 
-    let mut limit = JobLimit::new();
+    let mut limit = JobLimit::default();
     let mut is_interrupted = false;
     let mut has_notified = false;
     let ended = loop {

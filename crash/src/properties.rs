@@ -33,9 +33,10 @@ const SITUATIONS: [(CrashKind, &str, &str); 3] = [
 ];
 
 pub(super) fn properties(results: &SearchResults, spec: &RunSpec, errors: Vec<String>) -> Vec<Assessed> {
-    let status = errors
-        .first()
-        .map_or(Ok("no errors".to_owned()), |error| Err(Assessment::error(error)));
+    let status = match errors.first() {
+        Some(error) => Err(Assessment::error(error)),
+        None => Ok("no errors".to_owned()),
+    };
     let mut properties = vec![recovery_property(results, spec)];
 
     // More time would not help in the other cases, so no property should suggest it.

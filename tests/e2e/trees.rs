@@ -115,7 +115,7 @@ fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
 
 /// Starts a fault on n1, and waits for its proof.
 async fn inject(target: &mut ClusterTarget, fault: &Fault) {
-    start_fault(&target, fault, N1).await.expect("it starts");
+    start_fault(target, fault, N1).await.expect("it starts");
     let deadline = Instant::now() + BOUND;
     while let Effect::NotYet(reason) = target.effect(fault, N1).await {
         assert!(Instant::now() < deadline, "{fault:?}: {reason}");

@@ -176,7 +176,7 @@ impl Search {
             jobs: self
                 .jobs
                 .or_else(|| self.space.backend.driver().runs_collide().then_some(1)),
-            limit: JobLimit::new(),
+            limit: JobLimit::default(),
             time_limits: Arc::clone(&limits),
         };
         source.resume(entries);

@@ -220,7 +220,7 @@ impl BucketClient {
 
     /// Makes a server's text fit for a message or the history.
     pub(crate) fn sanitize_server_text(&self, text: &str) -> String {
-        let text = tribunal_secrets::hide(text);
+        let text = self.bucket.redact(text);
         let printable = text.chars().map(|c| if c.is_control() { ' ' } else { c });
         printable.take(QUOTE_CHARS_MAX).collect()
     }

@@ -128,6 +128,17 @@ impl Bucket {
             endpoint,
         })
     }
+
+    /// Removes the credentials from a server's error. Some servers quote them without a label, so this also covers those that
+    /// are too short to be hidden everywhere.
+    pub(crate) fn redact(&self, text: &str) -> String {
+        let secrets = self.credentials.iter();
+        let secrets = secrets.flat_map(|all| all.token.iter().chain([&all.secret, &all.key]));
+        let hidden = tribunal_secrets::hide(text).into_owned();
+        secrets.fold(hidden, |text, secret| {
+            text.replace(secret.expose(), tribunal_secrets::HIDDEN)
+        })
+    }
 }
 
 fn setting_error(text: impl Into<String>) -> ClientError {

@@ -406,7 +406,7 @@ fn run_until(test: &Test, interrupted: &AtomicBool, progress: &dyn Progress) -> 
     let interrupt = Abortable::new(pending::<()>(), registration).map(drop).boxed();
     let policy = ExitPolicy::default();
     block_on(async {
-        let mut running = run_processes(&test, &policy, progress, interrupt);
+        let mut running = run_processes(test, &policy, progress, interrupt);
         tokio::select! {
             ended = &mut running => ended,
             () = wait_until_set(interrupted) => {

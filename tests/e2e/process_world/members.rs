@@ -41,7 +41,7 @@ fn nodes(numbers: &[u16]) -> Vec<NodeId> {
 
 /// Starts a fault, waits until it takes effect, and ends it.
 async fn change(target: &mut ClusterTarget, fault: Fault, node: NodeId) -> String {
-    start_fault(&target, &fault, &[node]).await.expect("it starts");
+    start_fault(target, &fault, &[node]).await.expect("it starts");
     let mut reason = String::new();
     let proved = async {
         loop {

@@ -24,15 +24,17 @@ pub struct JobLimit {
     usage: Option<CpuUsage>,
 }
 
-impl JobLimit {
-    pub fn new() -> Self {
+impl Default for JobLimit {
+    fn default() -> Self {
         Self {
             jobs: 1,
             measured: Instant::now(),
             usage: CpuUsage::now(),
         }
     }
+}
 
+impl JobLimit {
     /// Returns the current limit, given the number of tests in progress. It stays 1 if `/proc` cannot be read.
     pub fn current(&mut self, running: usize) -> usize {
         if self.measured.elapsed() >= WINDOW {

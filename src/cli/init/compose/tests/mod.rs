@@ -79,7 +79,7 @@ fn infers_nodes_roles_and_ports_from_compose_project() {
         (
             SENTINELS,
             "redis primary:6380 replica:6379; sentinel watcher:5000",
-            "password = \"s3\"",
+            "set the variable TRIBUNAL_OPTION_PASSWORD to the value of `requirepass`",
         ),
         (
             "
