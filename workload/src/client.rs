@@ -81,6 +81,7 @@ pub enum Service {
 
 /// The requests of a client on one watch stream.
 #[derive(Clone, Debug, Default, PartialEq)]
+#[doc(hidden)]
 pub struct WatchRequests {
     /// The requests, each with the time after the opening of the stream at which it is sent, in order of time.
     pub requests: Vec<(Duration, pb::WatchRequest)>,
@@ -90,6 +91,7 @@ pub struct WatchRequests {
 
 /// The result of a watch stream.
 #[derive(Clone, Debug, Default, PartialEq)]
+#[doc(hidden)]
 pub struct WatchResult {
     /// The responses, in order.
     pub responses: Vec<pb::WatchResponse>,

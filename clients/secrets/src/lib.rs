@@ -9,6 +9,7 @@
 //! The marks belong to the process, like the environment that every program inherits.
 //!
 //! Left out: a secret that a program has transformed, for example into Base64.
+#![doc(hidden)]
 
 mod files;
 mod labels;

@@ -1,4 +1,5 @@
 //! The part of `tribunal_history::text!` that `macro_rules!` cannot do: reading a format string.
+#![doc(hidden)]
 
 use proc_macro::{Delimiter, Group, Ident, Literal, Span, TokenStream, TokenTree};
 

@@ -28,8 +28,8 @@ const NEIGHBORS: usize = 4;
 /// If it crashes, hangs, floods its output or is not deterministic, the result is an error that quotes its standard
 /// error, whatever the search had found.
 ///
-/// The process is started through the `tribunal` program. [`Test::builder`](crate::backend::Test::builder) finds that for you;
-/// without it, call [`use_tribunal_program`](crate::use_tribunal_program) first.
+/// The process is started through the `tribunal` program. `Test::builder` finds that for you;
+/// without it, call `tribunal_runner::use_tribunal_program` first.
 pub struct ExternalModel {
     command: Vec<OsString>,
     directory: PathBuf,

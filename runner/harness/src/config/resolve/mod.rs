@@ -1,7 +1,7 @@
 //! Turns what the user requested and what the backend can do into a [`RunSpec`].
 //!
 //! Nothing here reads a file, the clock or the environment. The only calls that leave this module are the
-//! [probes](crate::config::capabilities::Probe) in the capabilities, which are constants that are computed on first use.
+//! probes in the capabilities, which are constants that are computed on first use.
 
 mod available;
 pub mod crash_test;
