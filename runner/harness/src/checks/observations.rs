@@ -7,11 +7,11 @@ use std::time::Duration;
 use itertools::Itertools as _;
 #[cfg(feature = "bundled")]
 use tribunal_checker::raft::PropertyResult;
+#[cfg(feature = "bundled")]
+use tribunal_history::Outcome;
 use tribunal_history::crash::NodeExit;
 use tribunal_history::text::listed;
-use tribunal_history::{Event, Finding, NodeId, Phase, Value};
-#[cfg(feature = "bundled")]
-use tribunal_history::{Outcome, Text};
+use tribunal_history::{Event, Finding, NodeId, Phase, Text, Value};
 use tribunal_reports::grouped;
 #[cfg(feature = "bundled")]
 use tribunal_reports::plural;

@@ -84,6 +84,7 @@ impl<'a> History<'a> {
 #[derive(Clone, Debug)]
 pub struct CheckResult {
     /// Its id and title are empty until [`run_check`] copies them from the check.
+    #[doc(hidden)]
     pub property: Assessed,
     pub(crate) findings: Vec<Finding>,
     /// How many injected errors the check would have detected.

@@ -20,6 +20,7 @@ pub struct Node {
 }
 
 impl Node {
+    #[doc(hidden)]
     pub fn from_cluster(cluster: &Cluster, id: NodeId) -> Self {
         Self {
             id,
@@ -61,9 +62,13 @@ pub trait ClientFactory: Send + Sync + 'static {
 /// What a [`ClientFactory`] knows about the client that it creates.
 #[derive(Debug)]
 pub struct ClientContext<'a> {
+    #[doc(hidden)]
     pub world: &'a ProcessWorld<'a>,
+    #[doc(hidden)]
     pub number: u32,
+    #[doc(hidden)]
     pub node: Node,
+    #[doc(hidden)]
     pub workload: &'a str,
 }
 
