@@ -10,6 +10,7 @@ mod note;
 mod order;
 pub mod outcome;
 pub mod sensitivity;
+mod subjects;
 mod sum;
 pub mod untested;
 
