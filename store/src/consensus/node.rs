@@ -203,17 +203,18 @@ impl<E: Env> Node<E> {
                 has_begun: true,
             };
             let answers = handshake_with_all(&env, &others, introduction, settings.election / 4).await;
-            if let Some(why) =
-                missing_acknowledged_entry(found.vote.map(|vote| vote.term).unwrap_or_default(), next, &answers)
-            {
-                let remedy = settings.unusable_data_advice(Some(own));
-                return Err(StartError::Folder { why, remedy });
-            }
 
+            // A directory from before a restore may also have a shorter log, but it is no older copy.
             let voters = members.iter().flat_map(|known| known.voter_ids()).collect();
             if let Some(other) = prevailing_member(folder, own.0, &voters, &answers).await {
                 let why = cluster_recreated_message(other);
                 let remedy = settings.divergence_advice(own);
+                return Err(StartError::Folder { why, remedy });
+            }
+            if let Some(why) =
+                missing_acknowledged_entry(found.vote.map(|vote| vote.term).unwrap_or_default(), next, &answers)
+            {
+                let remedy = settings.unusable_data_advice(Some(own));
                 return Err(StartError::Folder { why, remedy });
             }
         }
