@@ -250,7 +250,7 @@ impl RecordedCluster {
         let commands = &self.0.target.monitor.probes.commands;
         let file = layout.system_file()?;
         let call = commands.invocation_on_node(file, file.integrity.as_ref()?, node, within);
-        commands.run(call).await.err().map(|error| error.to_string())
+        commands.run_for_effect(call).await.err().map(|error| error.to_string())
     }
 
     /// Returns the paths of the `files` that the system file puts into a node's data directory.

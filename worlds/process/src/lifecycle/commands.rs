@@ -21,8 +21,8 @@ use crate::system::file::SystemFile;
 use crate::system::layout::{Layout, make_directory};
 use crate::system::template::{Template, Values};
 
-/// Maximum size of a command's output, in bytes.
-const OUTPUT_MAX: usize = 4_096;
+/// Maximum size of a command's output, in bytes. It has room for a page of metrics.
+const OUTPUT_MAX: usize = 4 << 20;
 
 /// Interval between checks whether a command without output has exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -42,6 +42,8 @@ pub(crate) enum CommandError {
     },
     #[error("{program:?} timed out after {timeout:?}; see [timeouts]")]
     TimedOut { program: String, timeout: Duration },
+    #[error("{program:?} printed {} MiB or more, which is the limit", .limit >> 20)]
+    TooLong { program: String, limit: usize },
 }
 
 /// One run of a command.
@@ -124,7 +126,15 @@ impl CommandRunner {
         }
     }
 
-    /// Runs a command to its end, and returns the beginning of its output.
+    /// Runs a command whose output does not matter.
+    pub(crate) async fn run_for_effect(&self, call: Invocation<'_>) -> Result<(), CommandError> {
+        match self.run(call).await {
+            Ok(_) | Err(CommandError::TooLong { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Runs a command to its end, and returns its whole output.
     pub(crate) async fn run(&self, call: Invocation<'_>) -> Result<String, CommandError> {
         // The command that undoes a fault must run even after a conflict.
         if !call.is_cleanup {
@@ -143,7 +153,13 @@ impl CommandRunner {
         };
         let printed = String::from_utf8_lossy(&output.stdout).trim().to_owned();
         let status = match output.ending {
-            Some(status) if status.code() == Some(0) => return Ok(printed),
+            Some(status) if status.code() == Some(0) => {
+                let limit = call.limits.output_max;
+                return match output.stdout.len() < limit {
+                    true => Ok(printed),
+                    false => Err(CommandError::TooLong { program, limit }),
+                };
+            }
             Some(status) => status,
             None => {
                 return Err(CommandError::TimedOut {
@@ -216,7 +232,7 @@ impl CommandRunner {
             log: log.clone(),
             ..self.invocation_on_node(file, build, NodeId(1), file.timeouts.build)
         };
-        self.run(call).await.map(drop).map_err(|error| WorldError::Build {
+        self.run_for_effect(call).await.map_err(|error| WorldError::Build {
             reason: error.to_string(),
             tail: log_tail(&log, 15),
             log,
@@ -250,7 +266,11 @@ impl CommandRunner {
         Harness::current().record_start_step(format_args!("`{key}` on {node} ({})", step.program()));
         let mut call = self.invocation_on_node(file, step, node, self.layout().config.start_timeout);
         call.log.clone_from(&log);
-        let reason = self.run(call).await.err().map(|error| format!("`{key}`: {error}"));
+        let reason = self
+            .run_for_effect(call)
+            .await
+            .err()
+            .map(|error| format!("`{key}`: {error}"));
         reason.map_or(Ok(()), |reason| Err(FatalError { node, reason, log }.into()))
     }
 }
