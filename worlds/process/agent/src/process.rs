@@ -29,7 +29,7 @@ pub struct ThreadTimes {
     pub ran: Duration,
     /// The time for which it was runnable, and waited for a CPU.
     pub waited: Duration,
-    /// The number of CPUs on which it may run.
+    /// The number of CPUs that it may use, by its affinity and by the quota of the container in which Tribunal runs.
     pub cpus: usize,
     /// Its nice value, which is higher for a lower priority.
     pub niceness: i32,
@@ -73,6 +73,7 @@ impl Process {
             .into_iter()
             .flatten()
             .flatten();
+        let quota = std::thread::available_parallelism().map_or(usize::MAX, usize::from);
         let times = threads.filter_map(|thread| {
             let id: u32 = thread.file_name().to_str()?.parse().ok()?;
             let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;
@@ -86,7 +87,8 @@ impl Process {
                 waited: durations.next()?,
                 cpus: (0..CpuSet::count())
                     .filter(|cpu| allowed.is_set(*cpu) == Ok(true))
-                    .count(),
+                    .count()
+                    .min(quota),
                 niceness: ProcStat::read(thread.path().join("stat")).ok()?.niceness,
             };
             Some((id, times))
