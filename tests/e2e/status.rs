@@ -13,7 +13,7 @@ use tribunal_history::report::RunOutcome;
 const RUN: &str = "run --rate 20 --min-ok 1 --op-timeout 5s --no-sensitivity --seed 1 --fail-on harness";
 const WITHOUT_FAULTS: &str = "--nemesis none --time-limit 4s --liveness-bound 4s";
 
-fn store() -> Option<TempDir> {
+pub(crate) fn store() -> Option<TempDir> {
     let file = include_str!("status/store.toml").replace("python3", &python()?);
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("store.toml"), file).expect("written");
@@ -22,12 +22,12 @@ fn store() -> Option<TempDir> {
 }
 
 #[track_caller]
-fn run(dir: &TempDir, flags: &str, bug: &str) -> Report {
+pub(crate) fn run(dir: &TempDir, flags: &str, bug: &str) -> Report {
     tribunal(dir.path(), 0, &format!("{RUN} {flags} --system store.toml:bug={bug}"));
     Report::load(&dir.path().join("runs/run/latest/report.json")).expect("a report")
 }
 
-fn verdict_of(report: &Report, id: &str) -> Option<Outcome> {
+pub(crate) fn verdict_of(report: &Report, id: &str) -> Option<Outcome> {
     report.properties.iter().find(|one| one.id == id).map(|one| one.verdict)
 }
 
@@ -56,6 +56,28 @@ fn correct_statuses_pass_even_if_they_lag_or_have_no_terms() {
         assert_eq!(verdict_of(&report, "one-leader"), Some(one_leader), "{kind}");
         assert_eq!(verdict_of(&report, "followers-catch-up"), Some(Outcome::Pass), "{kind}");
         assert!(verdict_of(&report, "members-agree").is_some(), "{kind}");
+    }
+}
+
+#[test]
+fn correct_store_passes_under_each_convention_and_under_all() {
+    let conventions = [
+        "lagging-term",
+        "last-known-leader",
+        "several-leaders",
+        "late-digest",
+        "minus-one",
+        "floats",
+    ];
+    let Some(dir) = store() else { return };
+    for convention in conventions.into_iter().chain([conventions.join("+").as_str()]) {
+        let report = run(
+            &dir,
+            "--nemesis none --time-limit 4s",
+            &format!("elections+{convention}"),
+        );
+        assert_eq!(report.verdict.outcome, RunOutcome::Pass, "{convention}: {report:?}");
+        assert_eq!(verdict_of(&report, "statuses"), Some(Outcome::Pass), "{convention}");
     }
 }
 

@@ -1,6 +1,7 @@
 """A store whose history is always right, and whose status has a planted bug: `server.py NAME ADDRESS DATA BUG`.
 
 The nodes share one log in a file, so no fault can make them disagree. n1 is the leader.
+BUG can also be conventions of correct stores, joined by `+`, or a source of observations that is blind: `SOURCE.WAY[.NODE]`.
 """
 
 import json
@@ -16,11 +17,16 @@ from socketserver import TCPServer
 name, address, data, bug = sys.argv[1:]
 log = Path(data).parents[1] / "shared.log"
 log.touch()
+removed = log.with_name("removed")
+removed.mkdir(exist_ok=True)
 with open(Path(data) / "starts", "a") as file:
     file.write("x")
 starts = (Path(data) / "starts").stat().st_size
 lock = threading.Lock()
 cached: tuple[float, dict[str, object]] = (0.0, {})
+conventions = bug.split("+")
+last_applied: list[str] = []
+first_responses: dict[str, tuple[int, str]] = {}
 
 
 def entries():
@@ -43,9 +49,50 @@ def current_status():
     return status
 
 
+def status_under_conventions() -> dict[str, object]:
+    """The leader changes every second. The deposed one is cut off for a moment, and applies nothing."""
+    global last_applied
+    now = time.time() % 86_400
+    epoch, is_early = int(now), now % 1 < 0.4
+    is_deposed = is_early and name == f"n{(epoch - 1) % 3 + 1}"
+    leader = name if is_deposed else f"n{epoch % 3 + 1}"
+
+    is_behind = is_early and "lagging-term" in conventions or is_deposed and "last-known-leader" not in conventions
+    term = (epoch - is_behind) // (3 if "several-leaders" in conventions else 1)
+    if not is_deposed:
+        last_applied = entries()
+    applied = last_applied
+    if "late-digest" in conventions and not is_deposed:
+        time.sleep(0.03)
+        applied = entries()
+
+    numbers = {"term": term, "applied": len(last_applied) - ("minus-one" in conventions)}
+    role = {"role": "leader" if leader == name else "follower"}
+    return {
+        **({"leader": leader} if "last-known-leader" in conventions else role),
+        **{key: float(number) if "floats" in conventions else number for key, number in numbers.items()},
+        "digest": zlib.crc32(" ".join(applied).encode()),
+    }
+
+
+def observe(source: str, code: int, text: str) -> tuple[int, str]:
+    """Returns the response, or what a blind source returns in its place."""
+    blind, _, rest = bug.partition(".")
+    way, _, node = rest.partition(".")
+    if blind != source or node not in ("", name):
+        return code, text
+    if way == "silent" or way == "stopping" and len(entries()) > 12:
+        time.sleep(600)
+    first = first_responses.setdefault(source, (code, text))
+    garbage = (299 if source == "reads" else 200, "<?>")
+    return {"empty": (200, ""), "garbage": garbage, "constant": first}.get(way, (code, text))
+
+
 def status():
     global cached
     with lock:
+        if conventions[0] == "elections":
+            return status_under_conventions()
         if bug != "lagging" or time.monotonic() > cached[0]:
             cached = (time.monotonic() + 0.2 * int(name[1]), current_status())
         return cached[1]
@@ -61,13 +108,24 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self):
         if self.path == "/status":
-            self.respond(200, json.dumps(status()))
+            self.respond(*observe("status", 200, json.dumps(status())))
         elif self.path == "/dump":
             is_damaged = bug == "damaged-by-restart" and starts == 2
-            self.respond(200, json.dumps(values() | ({"damage": name} if is_damaged else {})))
+            self.respond(*observe("dump", 200, json.dumps(values() | ({"damage": name} if is_damaged else {}))))
+        elif self.path == "/members":
+            members = [node for node in ("n1", "n2", "n3") if not (removed / node).exists()]
+            self.respond(*observe("members", 200, json.dumps(members)))
         else:
             value = values().get(self.path)
-            self.respond(200 if value else 404, value or "")
+            self.respond(*observe("reads", 200 if value else 404, value or ""))
+
+    def do_POST(self):
+        _, action, node = self.path.split("/")
+        if action == "remove":
+            (removed / node).touch()
+        else:
+            (removed / node).unlink(missing_ok=True)
+        self.respond(200, "")
 
     def do_PUT(self):
         value = self.rfile.read(int(self.headers["Content-Length"]))

@@ -236,13 +236,18 @@ pub(crate) fn follower_liveness_property(
             format!("a write succeeded while a majority needed {}", listed(followers)),
         ),
     };
+    let of_majority = match probe {
+        FollowerProbeResult::Failed { running: nodes, .. }
+        | FollowerProbeResult::FailedInWalk { connected: nodes, .. } => Some(load.of_nodes(nodes)),
+        _ => None,
+    };
     inconclusive_if_machine_slow(
         BuiltInProperty::Followers.property(assessment),
         span_ns,
         bound,
         seen,
         events,
-        load,
+        of_majority.as_ref().unwrap_or(load),
     )
 }
 

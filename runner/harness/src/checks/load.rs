@@ -54,7 +54,7 @@ struct CpuWaitCounters {
     threads: NodeThreads,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct LoadSample {
     span_ns: Range<u64>,
     /// The share of the time in which some task of the machine waited for a CPU.
@@ -141,6 +141,20 @@ impl MachineLoad {
     pub(crate) fn add_stall(&self, time_ns: u64, stall: Duration) {
         let span_ns = (stall >= STALL_MIN).then(|| time_ns.saturating_sub(nanos(stall))..time_ns);
         lock(&self.0).stalls_ns.get_or_insert_default().extend(span_ns);
+    }
+
+    /// Returns the load as these nodes have felt it. The starvation of a node that did not have to act explains nothing.
+    pub(crate) fn of_nodes(&self, nodes: &[NodeId]) -> Self {
+        let record = lock(&self.0);
+        let mut samples = record.samples.clone();
+        for sample in &mut samples {
+            sample.nodes.retain(|node, _| nodes.contains(node));
+        }
+        Self(Mutex::new(LoadRecord {
+            samples,
+            stalls_ns: record.stalls_ns.clone(),
+            last: None,
+        }))
     }
 
     /// Returns the longest stall of Tribunal within a period, if stalls were measured.
@@ -321,6 +335,21 @@ pub(crate) mod tests {
             load.add_sample(second * SECOND, Some(time), threads.collect());
         }
         load
+    }
+
+    #[test]
+    fn only_the_starvation_of_a_node_that_had_to_act_counts() {
+        let load = MachineLoad::default();
+        for second in 0..=20 {
+            let time = Duration::from_secs(second);
+            let threads = [(1, 0.9), (2, 0.1)].map(|(node, waited)| ((NodeId(node), 7), thread(time, 0.0, waited)));
+            load.add_sample(second * SECOND, Some(time), threads.into());
+        }
+        let is_starved = |node| {
+            let load = load.of_nodes(&[NodeId(node)]);
+            load.describe_cpu_starvation(&(5 * SECOND..15 * SECOND)).is_some()
+        };
+        assert_eq!([1, 2].map(is_starved), [true, false]);
     }
 
     #[test]

@@ -39,6 +39,8 @@ use tribunal_nemesis::walk::plan::Move;
 pub struct Observations {
     /// True if the cluster was up at all.
     pub started: bool,
+    /// The nodes that served clients when the faults had ended, or at the start if the run did not get there.
+    pub members: Vec<NodeId>,
     /// Results of the liveness phase, node by node; none if the run did not get there.
     pub progress: Option<Vec<NodeProgress>>,
     /// Results of the final reads, node by node; none if the run did not get there.

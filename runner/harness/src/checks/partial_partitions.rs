@@ -94,8 +94,9 @@ pub(super) fn properties(run: FinishedRun<'_>, events: &[Event]) -> Vec<Assessed
     let property = decide(rounds, bound);
     if let Some(round) = first_failed(rounds, bound) {
         let span_ns = round.longest_outage_ns.clone();
+        let load = run.load.of_nodes(&round.partition.majority);
         return vec![inconclusive_if_machine_slow(
-            property, span_ns, bound, run.seen, events, run.load,
+            property, span_ns, bound, run.seen, events, &load,
         )];
     }
 

@@ -3,20 +3,19 @@
 //! Clients of such a system may all be answered by the leader. The system's command `holds` asks each node alone, which
 //! shows replicas that differ, and which of them still has an element that no client can read any more.
 
-#![expect(clippy::disallowed_methods, reason = "real nodes are asked, in real time")]
-
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use itertools::Itertools as _;
-use tribunal_env::AsyncRuntime as _;
 use tribunal_history::text::listed;
 use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, Text, text};
+use tribunal_nemesis::Waited;
 use tribunal_secrets::hide;
-use tribunal_world_process::{Cluster, ToolRuntime};
+use tribunal_world_process::Cluster;
 
 use crate::checks::agreement::grouped_by;
+use crate::support::waiting::watch;
 use crate::support::{counted, grouped};
 use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty};
@@ -32,42 +31,72 @@ const GROUPS_MAX: usize = 6;
 const LINES_MAX: usize = 6;
 const LINE_CHARS_MAX: usize = 200;
 
+/// A line of a dump, with the number of equal lines before it. A request that was applied twice may show only there.
+type Entry = (String, usize);
+
 /// The contents of each node when there are no more writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeDumps {
-    /// The lines that the command printed for each node.
-    held: BTreeMap<NodeId, BTreeSet<String>>,
-    /// Why the nodes could not be compared, for people.
-    trouble: Option<String>,
+    held: BTreeMap<NodeId, BTreeSet<Entry>>,
+    /// The error of each node that has returned nothing.
+    errors: BTreeMap<NodeId, String>,
+    /// True if no write of the run shows in the dumps.
+    is_unchanged: bool,
     /// The start of the comparison, if that was before the end of the run.
     began_ns: Option<u64>,
 }
 
+fn entries(lines: impl IntoIterator<Item = String>) -> BTreeSet<Entry> {
+    let counted = lines.into_iter().sorted_unstable().dedup_with_count();
+    let copies = counted.flat_map(|(count, line)| (0..count).map(move |copy| (line.clone(), copy)));
+    copies.collect()
+}
+
 impl NodeDumps {
     /// Waits until all nodes hold the same, or have not come closer for `bound`; none if the system has no such command.
+    /// The caller drops the future to end the wait early.
     pub async fn at_rest(cluster: &Cluster, bound: Duration) -> Option<Self> {
-        let mut deadline = Instant::now() + bound;
-        let mut fewest = usize::MAX;
-        loop {
-            let mut found = Self::default();
-            for (node, lines) in cluster.holdings().await? {
-                match lines {
-                    Ok(lines) => drop(found.held.insert(node, lines.into_iter().collect())),
-                    Err(why) => found.trouble = Some(format!("{node} did not return its data: {why}")),
-                }
-            }
-
+        let watch = watch(LOOK, || false);
+        let mut found = Self::of(cluster).await?;
+        while !bound.is_zero() && found.distance() > (0, 0) {
             // A replica that is still catching up has not diverged.
-            let disputed = found.differing_items().len();
-            if found.trouble.is_none() && disputed < fewest {
-                fewest = disputed;
-                deadline = Instant::now() + bound;
+            let closer = async || {
+                let next = Self::of(cluster).await.unwrap_or_default();
+                if next.distance() < found.distance() {
+                    Ok(next)
+                } else {
+                    Err(next)
+                }
+            };
+            watch.pause(LOOK).await;
+            match watch.retry(bound, closer).await {
+                Waited::Met(next) => found = next,
+                Waited::Missed(last) => return Some(last),
+                Waited::Blind => return None,
             }
-            if found.trouble.is_none() && found.held.values().all_equal() || Instant::now() > deadline {
-                return Some(found);
-            }
-            ToolRuntime::sleep(LOOK).await;
         }
+        Some(found)
+    }
+
+    async fn of(cluster: &Cluster) -> Option<Self> {
+        let mut found = Self::default();
+        for (node, lines) in cluster.holdings().await? {
+            match lines {
+                Ok(lines) => drop(found.held.insert(node, entries(lines))),
+                Err(error) => drop(found.errors.insert(node, error)),
+            }
+        }
+        Some(found)
+    }
+
+    /// Returns how far the nodes are from an agreement.
+    fn distance(&self) -> (usize, usize) {
+        (self.errors.len(), self.differing_items().len())
+    }
+
+    /// Notes whether the dumps are those from before the first request. A dump of the wrong table always agrees.
+    pub(crate) fn compare_with_start(&mut self, initial: &Self) {
+        self.is_unchanged = self.held == initial.held;
     }
 
     /// Marks the dumps as those of a comparison between two faults.
@@ -78,10 +107,10 @@ impl NodeDumps {
         }
     }
 
-    /// Returns the lines that some nodes hold and others lack, in order.
-    fn differing_items(&self) -> Vec<&String> {
-        let all: BTreeSet<&String> = self.held.values().flatten().collect();
-        let is_disputed = |line: &&String| !self.held.values().all(|held| held.contains(*line));
+    /// Returns the entries that some nodes hold and others lack, in order.
+    fn differing_items(&self) -> Vec<&Entry> {
+        let all: BTreeSet<&Entry> = self.held.values().flatten().collect();
+        let is_disputed = |entry: &&Entry| !self.held.values().all(|held| held.contains(*entry));
         all.into_iter().filter(is_disputed).collect()
     }
 
@@ -98,34 +127,60 @@ impl NodeDumps {
             .iter()
             .map(|(node, held)| text!("{node} has {}", counted(held.len(), "entry")));
         Some(text!(
-            "{}; {} missing from some nodes, for example {}, which is {}",
+            "{}; {} missing from some nodes, for example {}{}, which is {}",
             Text::join(each, ", "),
             match disputed.len() {
                 1 => "1 is".to_owned(),
                 number => format!("{} are", grouped(number as u64)),
             },
-            Text::quote(format!("{:?}", hide(first).chars().take(80).collect::<String>())),
+            if first.1 > 0 { "a further copy of " } else { "" },
+            Text::quote(format!("{:?}", hide(&first.0).chars().take(80).collect::<String>())),
             grouped_by(of_first)
         ))
     }
 
     /// Returns the property that the nodes hold the same.
     pub fn assess(&self) -> Assessed {
-        BuiltInProperty::MembersAgree.property(match (&self.trouble, self.describe_divergence()) {
-            (Some(trouble), _) => Assessment::undecided(trouble),
-            (None, Some(difference)) => Assessment::violated(difference),
-            (None, None) if self.held.len() < 2 => Assessment::untested("there is only one node"),
-            (None, None) => Assessment::pass_if_observed(
-                self.held.values().next().map_or(0, BTreeSet::len),
-                |lines| format!("{} on each node", lines.format_with_noun("entry")),
-                "no node printed any data",
-            ),
+        BuiltInProperty::MembersAgree.property(match self.describe_divergence() {
+            Some(difference) => Assessment::violated(difference),
+            None if self.has_one_node() => Assessment::untested("there is only one node"),
+            None => self.assess_each_node(),
         })
+    }
+
+    /// Returns the property that the comparison, which the system file asks for, could have shown a difference.
+    pub(crate) fn coverage_property(&self) -> Option<Assessed> {
+        let applies = !self.has_one_node() && self.differing_items().is_empty();
+        let remedy = "check `holds` with `tribunal doctor`";
+        applies
+            .then(|| BuiltInProperty::Replicas.property(self.assess_each_node().with_remedy(remedy).fail_if_untested()))
+    }
+
+    fn has_one_node(&self) -> bool {
+        self.held.len() + self.errors.len() < 2
+    }
+
+    /// Assesses dumps that do not differ.
+    fn assess_each_node(&self) -> Assessment {
+        let errors = self.errors.iter().map(|(node, error)| {
+            let reason = text!("{node} did not return its data: {}", Text::quote(error));
+            (node, Assessment::untested(reason))
+        });
+        let dumps = self.held.iter().map(|(node, held)| {
+            let assessment = match self.is_unchanged && !held.is_empty() {
+                true => Assessment::untested("`holds` printed the same as before the first write"),
+                false => Assessment::pass_if_observed(held.len(), |_| String::new(), "no node printed any data"),
+            };
+            (node, assessment)
+        });
+        let size = self.held.values().next().map_or(0, BTreeSet::len);
+        let sentence = |_| format!("{} on each node", counted(size, "entry"));
+        Assessment::of_subjects(errors.chain(dumps), sentence, "no node printed any data")
     }
 
     /// Returns the finding that the nodes differ. `time_ns` is the end of the run.
     pub(crate) fn finding(&self, time_ns: u64) -> Option<Finding> {
-        let difference = self.describe_divergence().filter(|_| self.trouble.is_none())?;
+        let difference = self.describe_divergence()?;
         let when = self.began_ns.map_or_else(
             || "At the end of the run".to_owned(),
             |ns| format!("From {} on", moment(ns)),
@@ -140,13 +195,13 @@ impl NodeDumps {
     /// Adds the lines that differ to a finding, by the nodes that have them.
     pub fn add_differences(&self, finding: &mut Finding) {
         let mut by_holders: BTreeMap<Vec<NodeId>, Vec<&String>> = BTreeMap::new();
-        for line in self.differing_items() {
+        for entry in self.differing_items() {
             let holders = self
                 .held
                 .iter()
-                .filter(|(_, held)| held.contains(line))
+                .filter(|(_, held)| held.contains(entry))
                 .map(|(node, _)| *node);
-            by_holders.entry(holders.collect()).or_default().push(line);
+            by_holders.entry(holders.collect()).or_default().push(&entry.0);
         }
 
         let mut shown = Vec::new();
@@ -175,7 +230,7 @@ impl NodeDumps {
         self.held
             .iter()
             .filter(move |_| differ)
-            .map(|(node, lines)| (*node, lines.iter().join("\n") + "\n"))
+            .map(|(node, lines)| (*node, lines.iter().map(|(line, _)| line).join("\n") + "\n"))
     }
 
     /// Describes how many of the elements whose addition to a set was acknowledged each node lacks.
@@ -184,8 +239,8 @@ impl NodeDumps {
         let added = operations
             .iter()
             .filter(|operation| operation.function == "add" && operation.ending == Ending::Ok);
-        let added: BTreeSet<String> = added
-            .filter_map(|operation| Some(operation.input.get("value")?.to_string()))
+        let added: BTreeSet<Entry> = added
+            .filter_map(|operation| Some((operation.input.get("value")?.to_string(), 0)))
             .collect();
         let lacks = self.held.iter().map(|(node, held)| {
             let lacking = added.difference(held).count();
@@ -203,7 +258,7 @@ impl NodeDumps {
 
 /// Returns the dumps of three nodes, for tests.
 pub(crate) fn node_dumps(held: [&[&str]; 3]) -> NodeDumps {
-    let lines = held.map(|lines| lines.iter().map(|line| (*line).to_owned()).collect());
+    let lines = held.map(|lines| entries(lines.iter().map(|line| (*line).to_owned())));
     NodeDumps {
         held: (1..).map(NodeId).zip(lines).collect(),
         ..NodeDumps::default()
@@ -237,11 +292,37 @@ mod tests {
                 .full_context()
                 .ends_with("1 line on n1 and n3, but not on n2:\n  2")
         );
-        let silent = NodeDumps {
-            trouble: Some("n2 did not return its data: no".to_owned()),
-            ..differ
+    }
+
+    #[test]
+    fn duplicates_are_a_difference() {
+        let twice = node_dumps([&["1", "2"], &["2", "1", "2"], &["2", "1"]]).assess();
+        assert_eq!(
+            twice.detail(),
+            "n1 has 2 entries, n2 has 3 entries, n3 has 2 entries; 1 is missing from some nodes, for example a further \
+             copy of \"2\", which is absent on n1 and n3, but present on n2"
+        );
+        assert_eq!(node_dumps([&["1", "1"]; 3]).assess().detail(), "2 entries on each node");
+    }
+
+    #[test]
+    fn node_without_a_dump_is_a_gap_and_hides_no_difference() {
+        let without_third = |mut dumps: NodeDumps| {
+            dumps.held.remove(&NodeId(3));
+            dumps.errors.insert(NodeId(3), "no".to_owned());
+            dumps
         };
-        assert_eq!((silent.assess().verdict(), silent.finding(0)), (Outcome::Unknown, None));
+        let same = node_dumps([&["1"]; 3]);
+        let mut constant = same.clone();
+        constant.compare_with_start(&same);
+
+        for blind in [without_third(same.clone()), constant, node_dumps([&[]; 3])] {
+            assert_eq!(blind.assess().verdict(), Outcome::Vacuous);
+            let properties = [&same, &blind].map(|dumps| dumps.coverage_property().expect("a row"));
+            assert_eq!(properties[1].verdict(), Outcome::Fail);
+            BuiltInProperty::Replicas.assert_expected_outcomes(properties);
+        }
+        assert!(without_third(node_dumps([&["1"], &["2"], &[]])).finding(0).is_some());
     }
 
     #[test]

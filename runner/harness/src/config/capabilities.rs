@@ -288,6 +288,11 @@ impl SystemTraits {
         self.declares(|file| file.status.is_some())
     }
 
+    /// Returns the fields of the status for which the file has a rule.
+    pub(crate) fn selected_status_fields(&self) -> Vec<&'static str> {
+        Vec::from_iter(self.file.iter().flat_map(|file| file.client.selected_status_fields()))
+    }
+
     pub fn can_dump_replicas(&self) -> bool {
         self.declares(|file| file.holds.is_some())
     }

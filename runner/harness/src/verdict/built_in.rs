@@ -163,14 +163,12 @@ impl BuiltInProperty {
         ) {
             // These appear only if something is missing, as a request or as a default.
             (_, [Fail, Vacuous]) => matches!(self, Self::Exercised | Self::VolatileDisk),
-            (_, [Fail]) => self == Self::Statuses,
             (_, [Vacuous]) => matches!(
                 self,
                 Self::PrivateNetwork
                     | Self::CompareAndSet
                     | Self::WholeCluster
                     | Self::WithinLimits
-                    | Self::Replicas
                     | Self::Declarations
             ),
             (PropertyClass::Coverage, outcomes) => matches!(outcomes, [Pass, Fail | Vacuous]),

@@ -29,6 +29,7 @@ pub enum CoverageGap {
     Workloads,
     Cases,
     Statuses,
+    Replicas,
 }
 
 impl CoverageGap {
@@ -53,6 +54,7 @@ impl CoverageGap {
             Self::Workloads => (BuiltInProperty::Workloads, "some workloads"),
             Self::Cases => (BuiltInProperty::Cases, "some cases"),
             Self::Statuses => (BuiltInProperty::Statuses, "the status of some nodes"),
+            Self::Replicas => (BuiltInProperty::Replicas, "the replicas' data"),
         }
     }
 
@@ -96,7 +98,6 @@ pub fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Assessed>,
         (BuiltInProperty::BareQuorum, "recovery by a bare quorum"),
         (BuiltInProperty::Followers, "the followers"),
         (BuiltInProperty::FollowerReads, "reads on followers"),
-        (BuiltInProperty::Replicas, "the replicas' data"),
         (BuiltInProperty::WithinLimits, "defaults that exceed your limits"),
         (BuiltInProperty::PrivateNetwork, "the private network"),
         (BuiltInProperty::CrashTests, "crash states"),

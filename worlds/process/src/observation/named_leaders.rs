@@ -18,8 +18,8 @@ pub(super) struct ReportedLeaders {
     recorded: Option<(NodeId, Incarnation)>,
     /// The last recorded term. Without terms, it is the number of recorded leaders.
     terms: u64,
-    /// True once a leader has reported its term.
-    has_terms: bool,
+    /// The last leader that has reported its term.
+    claimant: Option<NodeId>,
 }
 
 impl ReportedLeaders {
@@ -37,18 +37,26 @@ impl ReportedLeaders {
     /// Records the leader with its incarnation. Returns a new term if the leader has changed. A poll in which no
     /// node names a leader, as when all are paused, changes nothing.
     pub(super) fn observe(&mut self, leader: Option<(NodeId, Incarnation)>) -> Option<Term> {
-        let is_new = leader.is_some() && leader != self.recorded && !self.has_terms;
+        let is_new = leader.is_some() && leader != self.recorded && self.claimant.is_none();
         self.recorded = leader.or(self.recorded);
         self.terms += u64::from(is_new);
         is_new.then_some(Term(self.terms))
     }
 
-    /// Records that a node claims to lead `term`, and returns that if it is later than all others.
-    pub(super) fn observe_term(&mut self, term: Term) -> Option<Term> {
-        let is_new = term.0 > self.terms || !self.has_terms;
-        self.has_terms = true;
+    /// Records that `node` claims to lead `term`, and returns that if the leader is new. Within a term, that needs the
+    /// last one to have stepped down.
+    pub(super) fn observe_term(
+        &mut self,
+        term: Term,
+        node: NodeId,
+        has_stepped_down: impl Fn(NodeId) -> bool,
+    ) -> Option<Term> {
+        let is_new = self
+            .claimant
+            .is_none_or(|last| term.0 > self.terms || term.0 == self.terms && last != node && has_stepped_down(last));
         if is_new {
             self.terms = term.0;
+            self.claimant = Some(node);
         }
         is_new.then_some(term)
     }
@@ -75,6 +83,22 @@ mod tests {
             (votes([]), None),
         ] {
             assert_eq!(leaders.leader_from_votes(&named), leader.map(NodeId), "{named:?}");
+        }
+    }
+
+    #[test]
+    fn leader_changes_within_a_term_once_the_last_has_stepped_down() {
+        let mut leaders = ReportedLeaders::default();
+        for (term, node, has_stepped_down, is_new) in [
+            (4, 1, false, true),
+            (4, 2, false, false),
+            (4, 2, true, true),
+            (4, 2, true, false),
+            (3, 1, true, false),
+            (5, 2, false, true),
+        ] {
+            let observed = leaders.observe_term(Term(term), NodeId(node), |_| has_stepped_down);
+            assert_eq!(observed, is_new.then_some(Term(term)));
         }
     }
 

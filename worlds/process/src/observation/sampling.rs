@@ -127,15 +127,24 @@ impl Monitor {
             .iter()
             .filter_map(|(node, status)| Some((status.term.filter(|_| trusts_terms)?, *node, status.role?)));
         let has_terms = with_terms.clone().next().is_some();
-        let claim = with_terms.filter(|(.., role)| *role == NodeRole::Leader);
-        let claim = claim.map(|(term, node, _)| (Term(term), node)).max();
+        let claims = with_terms.filter(|(_, node, role)| *role == NodeRole::Leader && !is_outvoted(*node, statuses));
+        let claim = claims
+            .map(|(term, node, _)| (Term(term), statuses[&node].progress(), node))
+            .max();
+        let claim = claim.map(|(term, _, node)| (term, node));
+
+        let has_stepped_down = |node| {
+            statuses
+                .get(&node)
+                .is_none_or(|status| status.term.is_some() && !status.leads(node))
+        };
 
         let mut table = self.supervisor.lock();
         let mut leaders = lock(&self.named_leaders);
         let (leader, term) = if has_terms {
             (
                 claim.map(|(_, node)| node),
-                claim.and_then(|(term, _)| leaders.observe_term(term)),
+                claim.and_then(|(term, node)| leaders.observe_term(term, node, has_stepped_down)),
             )
         } else {
             let leader = leaders.leader_from_votes(&count_votes(statuses, table.restarted));
@@ -164,6 +173,18 @@ impl Monitor {
 
 fn leader_in(status: &Status, node: NodeId) -> Option<NodeId> {
     status.leads(node).then_some(node).or(status.leader)
+}
+
+/// Returns true if the other nodes of its term follow another leader. A deposed leader may name itself as the last that
+/// it knows.
+fn is_outvoted(claimant: NodeId, statuses: &BTreeMap<NodeId, Status>) -> bool {
+    let term = statuses[&claimant].term;
+    let followers = statuses
+        .iter()
+        .filter(|(node, status)| status.term == term && !status.leads(**node));
+    let named = Vec::from_iter(followers.filter_map(|(_, status)| status.leader));
+    let is_claimed = |other: &NodeId| statuses.get(other).is_some_and(|status| status.leads(*other));
+    !named.contains(&claimant) && named.iter().any(is_claimed)
 }
 
 /// Returns how many nodes name each leader. After a quick restart, the others still name one that no longer claims to lead.

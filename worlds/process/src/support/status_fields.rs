@@ -16,6 +16,9 @@ const IS_LEADER: [&str; 6] = ["true", "t", "leader", "leading", "primary", "mast
 /// The usual words of a node that does not lead, and names no other.
 const NAMES_NO_NODE: [&str; 8] = ["", "false", "f", "null", "none", "0", "follower", "candidate"];
 
+/// The index of an empty log in stores that count from 0, with and without a sign.
+const BEFORE_FIRST: [&str; 2] = ["-1", "18446744073709551615"];
+
 /// A longer digest is replaced by its hash, so that a sample has a bounded size.
 const DIGEST_BYTES_MAX: usize = 64;
 
@@ -65,17 +68,19 @@ pub(crate) fn parse_status(
     if fields.is_empty() {
         return Err(FieldError::NoFields(excerpt(text.trim().as_bytes())));
     }
-    let field = |name: &str| {
+    let text = |name: &str| {
         let value = fields.get(name).filter(|value| !value.is_null())?;
         Some(json_to_text(value)).filter(|text| !text.is_empty())
     };
+    let field = |name: &str| text(name).map(without_fraction);
+    let is_before_first = |name: &str| field(name).is_some_and(|text| BEFORE_FIRST.contains(&text.as_str()));
     let number = |name: &'static str| match field(name) {
-        // Many stores use -1 for an empty log.
-        Some(text) if text != "-1" => match text.parse() {
+        _ if is_before_first(name) => Ok(Some(0)),
+        Some(text) => match text.parse() {
             Ok(number) => Ok(Some(number)),
             Err(_) => Err(FieldError::NotANumber(name, excerpt(text.as_bytes()))),
         },
-        _ => Ok(None),
+        None => Ok(None),
     };
 
     let mut status = Status::default();
@@ -104,8 +109,18 @@ pub(crate) fn parse_status(
     status.last = number("last")?;
     status.commit = number("commit")?;
     status.applied = number("applied")?;
-    status.digest = field("digest").map(|digest| bounded_digest(hide_in_data(&digest).into_owned()));
+    // The data before the first entry is not that at index 0.
+    let digest = text("digest").filter(|_| !is_before_first("applied"));
+    status.digest = digest.map(|digest| bounded_digest(hide_in_data(&digest).into_owned()));
     Ok(status)
+}
+
+/// Writes a whole number as such. Prometheus has only floats, such as `7.0` and `1e+06`.
+fn without_fraction(text: String) -> String {
+    match text.parse::<f64>() {
+        Ok(number) if text.contains(['.', '+']) && number.fract() == 0.0 => format!("{number:.0}"),
+        _ => text,
+    }
 }
 
 /// Parses the output of `leader`, or the field of that name.
@@ -183,7 +198,12 @@ mod tests {
                 r#"{"leader":"n2","applied":9,"digest":17}"#,
                 "{role:follower,leader:n2,applied:9,digest:17}",
             ),
-            (r#"{"leader":null,"last":-1,"digest":""}"#, "{}"),
+            (r#"{"leader":null,"last":-1,"digest":""}"#, "{last:0}"),
+            ("applied=-1.0 digest=0", "{applied:0}"),
+            (
+                "term=7.0 applied=1.000002e+06 digest=1.0",
+                "{term:7,applied:1000002,digest:1.0}",
+            ),
             (
                 "leader=true commit=4, applied=3",
                 "{role:leader,leader:n1,commit:4,applied:3}",
@@ -204,6 +224,7 @@ mod tests {
     fn response_that_is_no_status_is_an_error() {
         assert!(matches!(parse(r#"{"ok":true}"#), Err(FieldError::NoFields(_))));
         assert_matches!(parse("commit=4f2a"), Err(FieldError::NotANumber("commit", _)));
+        assert_matches!(parse("term=1.5"), Err(FieldError::NotANumber("term", _)));
         assert_matches!(parse("leader=node7"), Err(FieldError::UnknownNode(_)));
     }
 

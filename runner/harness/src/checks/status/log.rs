@@ -2,81 +2,75 @@
 //!
 //! Each sample is compared with the earlier ones when it arrives, so thinning out the log later hides no conflict.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use itertools::Itertools as _;
 use tribunal_history::NodeId;
-use tribunal_history::status::{NodeRole, StatusSample};
+use tribunal_history::status::{Status, StatusSample};
+use tribunal_world_process::system::file::StatusChecks;
+
+use super::Conflict;
+use super::digests::Digests;
+use super::followers::{CatchUps, StuckFollower};
+use super::leaders::{LeaderClaims, claimed_term};
 
 /// The number of changes that are kept: an hour of three busy nodes.
 const CHANGES_MAX: usize = 100_000;
 
-/// The number of terms, and of applied indexes, whose first claim is kept.
-const CLAIMS_MAX: usize = 100_000;
-
 #[derive(Clone, Debug, Default)]
 pub struct StatusLog {
     changes: Vec<StatusSample>,
-    /// The last response of each node.
-    latest: BTreeMap<NodeId, StatusSample>,
-    /// The nodes that have ever reported an index, and those that have reported a digest with its index.
-    pub with_index: BTreeSet<NodeId>,
-    pub with_digest: BTreeSet<NodeId>,
-    /// The first claim to lead each term, and the first digest at each applied index.
-    leaders: BTreeMap<u64, StatusSample>,
-    digests: BTreeMap<u64, StatusSample>,
-    /// The last digest that two nodes had in common.
-    common_digest: Option<String>,
-    /// The latest sample of each node that had the digest of another.
-    agreed: BTreeMap<NodeId, StatusSample>,
-    /// The number of times that two nodes had a new one in common. A digest that never changes shows nothing.
-    pub agreements: u64,
-    pub two_leaders: Option<Conflict>,
-    pub divergence: Option<Conflict>,
-    /// The number of times that a follower has caught up with its leader.
-    pub catch_ups: u64,
-    pub stuck: Option<StuckFollower>,
+    nodes: BTreeMap<NodeId, NodeRecord>,
+    pub(crate) leaders: LeaderClaims,
+    pub(crate) digests: Digests,
+    pub(crate) catch_ups: CatchUps,
+    pub(crate) stuck: Option<StuckFollower>,
+    /// The start of the last look at the cluster, after all faults and requests. Every node has to respond to it.
+    pub(crate) quiet_since_ns: Option<u64>,
 }
 
-/// Two samples that cannot both come from a correct store.
 #[derive(Clone, Debug)]
-pub struct Conflict {
-    /// Their term, or their applied index.
-    pub at: u64,
-    pub first: StatusSample,
-    pub second: StatusSample,
-    /// The last sample with the digest of another node, from the one of the two that has gone longer without such a sample.
-    pub last_agreement: Option<StatusSample>,
-}
-
-/// A connected follower that has made no progress while its leader served.
-#[derive(Clone, Debug)]
-pub struct StuckFollower {
-    /// Its last response.
-    pub follower: StatusSample,
-    pub since_ns: u64,
-    /// The response of the leader at the start of the wait.
-    pub leader: StatusSample,
+pub(super) struct NodeRecord {
+    pub latest: StatusSample,
+    /// The time of the last response with each field.
+    pub fields: BTreeMap<&'static str, u64>,
+    /// The time since which it has claimed the same term, or none.
+    claim_since_ns: u64,
+    /// A status that never changes may come from a cache, or from another node.
+    pub has_changed: bool,
+    pub has_advanced: bool,
 }
 
 impl StatusLog {
     pub(crate) fn add(&mut self, sample: StatusSample) {
-        let previous = self.latest.insert(sample.node, sample.clone());
-        if previous
-            .is_some_and(|previous| (previous.incarnation, &previous.status) == (sample.incarnation, &sample.status))
-        {
-            return;
-        }
+        let previous = self.latest(sample.node).cloned();
+        self.leaders.add(&sample, previous.as_ref());
+        self.digests.add(&sample);
 
-        let status = &sample.status;
-        self.with_index.extend(status.progress().map(|_| sample.node));
-        self.with_digest
-            .extend(status.applied.and(status.digest.as_ref()).map(|_| sample.node));
-        self.compare_leaders(&sample);
-        self.compare_digests(&sample);
-        if self.changes.len() == CHANGES_MAX {
-            self.thin_out();
+        let record = self.nodes.entry(sample.node).or_insert_with(|| NodeRecord {
+            latest: sample.clone(),
+            fields: BTreeMap::new(),
+            claim_since_ns: sample.time_ns,
+            has_changed: false,
+            has_advanced: false,
+        });
+        let (old, new) = (&record.latest.status, &sample.status);
+        record.has_changed |= old != new;
+        record.has_advanced |= old.progress().zip(new.progress()).is_some_and(|(old, new)| old < new);
+        if claimed_term(&record.latest) != claimed_term(&sample) {
+            record.claim_since_ns = sample.time_ns;
         }
-        self.changes.push(sample);
+        record
+            .fields
+            .extend(field_names(new).map(|name| (name, sample.time_ns)));
+        record.latest = sample.clone();
+
+        if previous.is_none_or(|old| (old.incarnation, &old.status) != (sample.incarnation, &sample.status)) {
+            if self.changes.len() == CHANGES_MAX {
+                self.thin_out();
+            }
+            self.changes.push(sample);
+        }
     }
 
     /// Returns the samples that differ from the one before, in order of time.
@@ -85,78 +79,61 @@ impl StatusLog {
     }
 
     pub(crate) fn latest(&self, node: NodeId) -> Option<&StatusSample> {
-        self.latest.get(&node)
+        self.record(node).map(|record| &record.latest)
     }
 
-    /// Returns the number of terms in which a node has claimed to lead.
-    pub(crate) fn led_terms(&self) -> usize {
-        self.leaders.len()
+    pub(super) fn record(&self, node: NodeId) -> Option<&NodeRecord> {
+        self.nodes.get(&node)
     }
 
-    pub(crate) fn has_digests(&self) -> bool {
-        !self.digests.is_empty()
+    /// Returns true if any node has reported this field.
+    pub(super) fn has_field(&self, name: &str) -> bool {
+        self.nodes.values().any(|record| record.fields.contains_key(name))
     }
 
-    /// Returns true if a digest of this node has equaled that of another.
-    pub(crate) fn has_agreed(&self, node: NodeId) -> bool {
-        self.agreed.contains_key(&node)
-    }
-
-    fn compare_leaders(&mut self, sample: &StatusSample) {
-        let Some(term) = sample
-            .status
-            .term
-            .filter(|_| sample.status.role == Some(NodeRole::Leader))
-        else {
-            return;
+    /// Returns true if further samples of the quiet cluster can neither confirm a suspicion nor close a gap.
+    pub(crate) fn is_settled(&self, nodes: &[NodeId], checks: StatusChecks) -> bool {
+        let is_awaited = |node: &NodeId| {
+            let is_stale = |sample: &StatusSample| Some(sample.time_ns) < self.quiet_since_ns;
+            !self.catch_ups.is_silent(*node) && self.latest(*node).is_some_and(is_stale)
         };
-        if let Some(first) = first_claim(&mut self.leaders, term, sample).filter(|first| first.node != sample.node) {
-            self.two_leaders.get_or_insert(Conflict {
-                at: term,
-                first,
-                second: sample.clone(),
-                last_agreement: None,
-            });
-        }
+        let has_rivals = self.leaders.confirmed.is_none() && self.quiet_rivals(nodes).is_some();
+        let is_disputed = self.digests.divergence().is_none()
+            && (self.quiet_dispute(nodes).is_some() || nodes.iter().any(|node| self.digests.awaits_agreement(*node)));
+
+        let compares = checks.digests && nodes.len() > 1 && self.stuck.is_none();
+        !(nodes.iter().any(is_awaited) || checks.leaders && has_rivals || compares && is_disputed)
     }
 
-    fn compare_digests(&mut self, sample: &StatusSample) {
-        let digest = &sample.status.digest;
-        let Some(index) = sample
-            .status
-            .applied
-            .filter(|_| digest.is_some() && self.divergence.is_none())
-        else {
-            return;
-        };
-        let Some(first) = first_claim(&mut self.digests, index, sample) else {
-            return;
-        };
+    /// Confirms the claims to one term that have outlasted the wait on the quiet cluster.
+    pub(crate) fn confirm_rivals(&mut self, nodes: &[NodeId]) {
+        let rivals = self.quiet_rivals(nodes);
+        self.leaders.confirmed = self.leaders.confirmed.take().or(rivals);
+    }
 
-        if first.status.digest != *digest {
-            let agreed = [first.node, sample.node]
-                .into_iter()
-                .filter_map(|node| self.agreed.get(&node));
-            let earlier = agreed.filter(|one| one.status.applied < Some(index));
-            self.divergence = Some(Conflict {
-                at: index,
-                first,
-                second: sample.clone(),
-                last_agreement: earlier.min_by_key(|one| one.time_ns).cloned(),
-            });
-        } else if first.node != sample.node {
-            let previous = std::mem::replace(&mut self.common_digest, digest.clone());
-            self.agreements += u64::from(previous.is_some() && previous != *digest);
+    /// Returns two nodes that have claimed one term ever since the cluster became quiet.
+    fn quiet_rivals(&self, nodes: &[NodeId]) -> Option<Conflict> {
+        self.quiet_pairs(nodes).find_map(|[first, second]| {
+            let term = claimed_term(&first.latest).filter(|term| claimed_term(&second.latest) == Some(*term))?;
+            (Some(first.claim_since_ns.max(second.claim_since_ns)) <= self.quiet_since_ns)
+                .then(|| Conflict::new(term, &first.latest, &second.latest))
+        })
+    }
 
-            self.agreed.insert(sample.node, sample.clone());
-            if self
-                .agreed
-                .get(&first.node)
-                .is_none_or(|known| known.time_ns < first.time_ns)
-            {
-                self.agreed.insert(first.node, first);
-            }
-        }
+    /// Returns two nodes of the quiet cluster that now have different digests at one index.
+    pub(super) fn quiet_dispute(&self, nodes: &[NodeId]) -> Option<Conflict> {
+        self.quiet_pairs(nodes).find_map(|[first, second]| {
+            let (one, other) = (&first.latest.status, &second.latest.status);
+            let index = one.applied.filter(|_| one.applied == other.applied)?;
+            (one.digest.as_ref()? != other.digest.as_ref()?)
+                .then(|| Conflict::new(index, &first.latest, &second.latest))
+        })
+    }
+
+    fn quiet_pairs(&self, nodes: &[NodeId]) -> impl Iterator<Item = [&NodeRecord; 2]> {
+        let records = nodes.iter().filter_map(|node| self.record(*node));
+        let is_fresh = |record: &&NodeRecord| self.quiet_since_ns.is_some_and(|ns| record.latest.time_ns >= ns);
+        records.filter(is_fresh).array_combinations()
     }
 
     /// Frees a quarter of the log. The older half loses the samples in which only indexes changed, and then its oldest.
@@ -174,16 +151,17 @@ impl StatusLog {
     }
 }
 
-/// Returns the earlier claim to `key`, or else makes `sample` that claim.
-fn first_claim(claims: &mut BTreeMap<u64, StatusSample>, key: u64, sample: &StatusSample) -> Option<StatusSample> {
-    if let Some(first) = claims.get(&key) {
-        return Some(first.clone());
-    }
-    claims.insert(key, sample.clone());
-    if claims.len() > CLAIMS_MAX {
-        claims.pop_first();
-    }
-    None
+fn field_names(status: &Status) -> impl Iterator<Item = &'static str> + use<> {
+    let others = [
+        status.role.map(|_| "role"),
+        status.leader.map(|_| "leader"),
+        status.term.map(|_| "term"),
+        status.digest.as_ref().map(|_| "digest"),
+    ];
+    others
+        .into_iter()
+        .flatten()
+        .chain(status.indexes().map(|(name, _)| name))
 }
 
 #[cfg(test)]
@@ -198,25 +176,11 @@ mod tests {
         for index in 1..3 * CHANGES_MAX as u64 {
             log.add(sample(index, 1, &format!("follower 1 {index} {index}")));
         }
-        assert!(log.changes.len() <= CHANGES_MAX && log.digests.len() <= CLAIMS_MAX);
+        assert!(log.changes.len() <= CHANGES_MAX);
         assert_eq!(log.changes[0].node, NodeId(2));
 
         log.add(sample(u64::MAX, 1, "leader 1 - -"));
-        assert!(log.two_leaders.is_some());
-    }
-
-    #[test]
-    fn last_agreement_belongs_to_a_node_that_differs() {
-        let mut log = StatusLog::default();
-        let samples = [(1, "5 a"), (2, "5 a"), (2, "9 b"), (3, "9 b"), (1, "9 c")];
-        for (time_ns, (node, state)) in (0..).zip(samples) {
-            log.add(sample(time_ns, node, &format!("follower 1 {state}")));
-        }
-        let agreed = log.divergence.and_then(|conflict| conflict.last_agreement);
-        assert_eq!(
-            agreed.map(|one| (one.node, one.status.applied)),
-            Some((NodeId(1), Some(5)))
-        );
+        assert!(log.leaders.suspicion.is_some());
     }
 
     #[test]

@@ -1,24 +1,55 @@
-//! Checks the statuses of the nodes, where sampling cannot lie.
+//! Checks the statuses of the nodes.
 //!
-//! A sample may be late, and many are missed. So each check needs only that a response describes one instant of its node.
-//! Anything that a correct store can show, such as a term that falls after a power failure, appears in the lanes of a
-//! finding and is no violation.
+//! Each node is a subject of each check, and has to be seen until the end of the run. A single sample convicts no store,
+//! because stores differ in what their fields mean; `leaders` and `digests` say what confirms one. Anything else that a
+//! correct store can show, such as a term that falls after a power failure, only appears in the lanes of a finding.
 
+mod digests;
+mod followers;
+mod leaders;
 mod log;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::collections::BTreeSet;
-
-use tribunal_history::text::listed;
+use tribunal_history::status::StatusSample;
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Event, Finding, NodeId, Outcome, Text, text};
+use tribunal_history::{AnomalyClass, Event, Finding, NodeId, Text, text};
 use tribunal_world_process::system::file::StatusChecks;
 
-pub(crate) use self::log::{Conflict, StatusLog, StuckFollower};
+pub(crate) use self::followers::{CatchUpGap, StuckFollower};
+pub(crate) use self::log::StatusLog;
 use super::liveness::inconclusive_if_machine_slow;
 use super::run::FinishedRun;
 use crate::verdict::{Assessed, Assessment, BuiltInProperty};
+
+/// Two samples that contradict each other, if their fields mean what they seem to.
+#[derive(Clone, Debug)]
+pub(crate) struct Conflict {
+    /// Their term, or their applied index.
+    pub at: u64,
+    pub first: StatusSample,
+    pub second: StatusSample,
+    /// The last sample with the digest of another node, from the one of the two that has gone longer without such a sample.
+    pub last_agreement: Option<StatusSample>,
+}
+
+impl Conflict {
+    fn new(at: u64, first: &StatusSample, second: &StatusSample) -> Self {
+        Self {
+            at,
+            first: first.clone(),
+            second: second.clone(),
+            last_agreement: None,
+        }
+    }
+
+    fn finding(&self, property: BuiltInProperty, class: AnomalyClass, sentence: Text) -> Finding {
+        Finding {
+            time_ns: self.second.time_ns,
+            ..Finding::new(property.id(), class, sentence)
+        }
+    }
+}
 
 /// Adds the properties that need statuses. A row for the replicas is replaced if the digests show more than it does.
 pub(super) fn add_properties(
@@ -28,150 +59,186 @@ pub(super) fn add_properties(
     findings: &mut Vec<Finding>,
 ) {
     let FinishedRun { spec, seen, load, .. } = run;
-    let log = &run.seen.statuses;
+    let log = &seen.statuses;
+    let nodes = &seen.members;
     let checks = spec.system.status_checks;
     if !seen.started {
         return;
     }
 
-    let nodes = Vec::from_iter(seen.progress.iter().flatten().map(|progress| progress.node));
     // A declared status that lacks the fields of a check gets a row that says so.
     let is_declared = spec.system.has_status() && spec.cluster.nodes > 1;
 
     let is_agreement = |one: &Assessed| BuiltInProperty::MembersAgree.matches(one);
     let was_compared = properties.iter().any(is_agreement);
-    if checks.digests && log.has_digests() && (log.divergence.is_some() || !was_compared) {
+    if checks.digests && !log.digests.is_empty() && (log.digests.divergence().is_some() || !was_compared) {
         properties.retain(|one| !is_agreement(one));
-        properties.push(log.digests_property(&nodes));
+        properties.push(log.digests_property(nodes));
     }
-    if checks.leaders && (log.led_terms() > 0 || is_declared) {
-        properties.push(log.leaders_property());
+    if checks.leaders && (log.leaders.led_terms() > 0 || is_declared) {
+        properties.push(log.leaders_property(nodes));
     }
     findings.extend(log.safety_findings(checks));
 
     // A broken switch also keeps a follower behind.
-    if checks.followers && seen.harness_errors.is_empty() && (log.catch_ups > 0 || log.stuck.is_some() || is_declared) {
-        let span_ns = log
-            .stuck
-            .as_ref()
-            .map_or(0..0, |stuck| stuck.since_ns..stuck.follower.time_ns);
-        let bound = spec.checks.liveness_bound;
-        let property = inconclusive_if_machine_slow(log.catch_up_property(), span_ns, bound, seen, events, load);
-        findings.extend(
-            log.stuck
-                .iter()
-                .filter(|_| property.is_failure())
-                .map(StuckFollower::finding),
-        );
+    let was_awaited = !log.catch_ups.is_empty() || log.stuck.is_some();
+    if checks.followers && seen.harness_errors.is_empty() && (was_awaited || is_declared) {
+        let mut property = log.catch_up_property(nodes);
+        if let Some(stuck) = &log.stuck {
+            // The leader has acknowledged writes, so it had enough of a CPU.
+            let load = load.of_nodes(&[stuck.follower.node]);
+            let span_ns = stuck.since_ns..stuck.follower.time_ns;
+            property = inconclusive_if_machine_slow(property, span_ns, spec.checks.liveness_bound, seen, events, &load);
+            findings.extend(property.is_failure().then(|| stuck.finding()));
+        }
         properties.push(property);
     }
 
     if spec.system.has_status() && !seen.is_cut_short {
-        properties.extend(log.missing_statuses_property(&nodes, checks));
+        properties.push(log.statuses_property(nodes, checks, &spec.system.selected_status_fields()));
     }
 
     let has_replicas = spec.system.has_configured_client() && spec.cluster.nodes > 1;
-    let agreement = properties.iter().find(|one| is_agreement(one)).map(Assessed::verdict);
-    if has_replicas && agreement.map_or(!spec.system.can_dump_replicas(), |verdict| verdict == Outcome::Vacuous) {
-        properties.push(never_compared_property());
+    let is_compared = properties.iter().any(|one| is_agreement(one) && one.gap().is_none());
+    if has_replicas && !is_compared && !spec.system.can_dump_replicas() {
+        let gap = Assessment::untested("the replicas were never all compared");
+        let remedy = "add `holds`, or a `status` with `applied` and a `digest` of the data";
+        properties.push(BuiltInProperty::Replicas.property(gap.with_remedy(remedy)));
     }
-}
-
-fn never_compared_property() -> Assessed {
-    let gap = Assessment::untested("the replicas were never all compared");
-    let remedy = "add `holds`, or a `status` with `applied` and a `digest` of the data";
-    BuiltInProperty::Replicas.property(gap.with_remedy(remedy))
 }
 
 impl StatusLog {
-    /// Returns a finding for each conflict that these checks forbid.
+    /// Returns a finding for each confirmed conflict that these checks forbid.
     pub(crate) fn safety_findings(&self, checks: StatusChecks) -> impl Iterator<Item = Finding> {
-        let two_leaders = self
-            .two_leaders
-            .as_ref()
-            .filter(|_| checks.leaders)
-            .map(|conflict| Finding {
-                time_ns: conflict.second.time_ns,
-                ..Finding::new(
-                    BuiltInProperty::OneLeader.id(),
-                    AnomalyClass::BrokenPromise,
-                    text!("{}. {}", conflict.leaders_brief(), conflict.describe_claims()),
-                )
-            });
-        let divergence = self
-            .divergence
-            .as_ref()
-            .filter(|_| checks.digests)
-            .map(|conflict| Finding {
-                time_ns: conflict.second.time_ns,
-                ..Finding::new(
-                    BuiltInProperty::MembersAgree.id(),
-                    AnomalyClass::MembersDiffer,
-                    text!("The replicas diverged: {}.", conflict.describe_digests()),
-                )
-            });
-        two_leaders.into_iter().chain(divergence)
+        let two_leaders = self.leaders.confirmed.as_ref().filter(|_| checks.leaders);
+        let divergence = self.digests.divergence().filter(|_| checks.digests);
+        let two_leaders = two_leaders.map(Conflict::leaders_finding);
+        two_leaders.into_iter().chain(divergence.map(Conflict::digests_finding))
     }
 
-    /// Returns a gap if one of `nodes` has escaped a check that the others got. It may well be the broken one.
-    fn missing_statuses_property(&self, nodes: &[NodeId], checks: StatusChecks) -> Option<Assessed> {
-        let outside = |reporting: &BTreeSet<NodeId>| {
-            let missing = Vec::from_iter(nodes.iter().filter(|node| !reporting.contains(node)));
-            (!reporting.is_empty() && !missing.is_empty()).then(|| listed(missing))
+    /// Returns a gap unless `node` has responded until the end of the run, with one of `fields` if there are any.
+    fn sight(&self, node: NodeId, fields: &[&str]) -> Result<(), Assessment> {
+        let status = match fields {
+            [] => "a `status`".to_owned(),
+            fields => format!("a `status` with `{}`", fields.join("` or `")),
         };
-        let responding = nodes.iter().copied().filter(|node| self.latest(*node).is_some());
+        let last_ns = self.record(node).and_then(|record| match fields {
+            [] => Some(record.latest.time_ns),
+            fields => fields.iter().filter_map(|name| record.fields.get(name)).copied().max(),
+        });
+        match last_ns {
+            None if self.changes().is_empty() => Err(blind("no node returned a `status`".into())),
+            None => Err(blind(text!("{node} never returned {status}"))),
+            Some(ns) if Some(ns) < self.quiet_since_ns => {
+                Err(blind(text!("{node} last returned {status} at {}", moment(ns))))
+            }
+            Some(_) => Ok(()),
+        }
+    }
 
-        let reason = if self.changes().is_empty() {
-            "no node returned a `status`".to_owned()
-        } else if let Some(nodes) = outside(&responding.collect()).filter(|_| checks != StatusChecks::NONE) {
-            format!("{nodes} never returned a `status`")
-        } else if let Some(nodes) = outside(&self.with_index).filter(|_| checks.followers) {
-            format!("the `status` of {nodes} never had `applied` or `commit`")
+    /// Returns `None` for a node that has led in every wait, and whose index can be trusted.
+    fn assess_catch_up(&self, node: NodeId) -> Option<Assessment> {
+        if let Err(gap) = self.sight(node, &["applied", "commit"]) {
+            Some(gap)
+        } else if self.record(node).is_some_and(|record| record.has_advanced) {
+            self.catch_ups.assess(node)
         } else {
-            let nodes = outside(&self.with_digest).filter(|_| checks.digests)?;
-            format!("the `status` of {nodes} never had `applied` and `digest`")
+            Some(blind(text!("the index in the `status` of {node} never advanced")))
+        }
+    }
+
+    fn assess_digests(&self, node: NodeId) -> Assessment {
+        let sight = self.sight(node, &["digest"]).and(self.sight(node, &["applied"]));
+        sight.err().unwrap_or_else(|| match self.digests.agreements(node) {
+            0 if self.digests.has_changed(node) => blind(text!("{node} never had the digest of another node")),
+            0 => blind(text!("the digest of {node} never changed")),
+            agreements => Assessment::from_observation_count(agreements, String::new()),
+        })
+    }
+
+    /// Returns the property that no node has escaped a check. It may well be the broken one. `selected` are the fields
+    /// for which the system file has a rule.
+    fn statuses_property(&self, nodes: &[NodeId], checks: StatusChecks, selected: &[&str]) -> Assessed {
+        let has_index = self.has_field("applied") || self.has_field("commit");
+        let awaits_followers = checks.followers && nodes.len() > 1 && has_index && self.stuck.is_none();
+        let wants_digests = !self.digests.is_empty() || selected.contains(&"digest") && self.has_field("digest");
+        let compares = checks.digests && nodes.len() > 1 && wants_digests && self.digests.divergence().is_none();
+
+        let of_node = |node: NodeId| {
+            let is_checked = checks != StatusChecks::NONE || self.changes().is_empty();
+            let results = [
+                self.sight(node, &[]).err().filter(|_| is_checked),
+                self.assess_catch_up(node).filter(|_| awaits_followers),
+                compares.then(|| self.assess_digests(node)),
+            ];
+            let gap = results.into_iter().flatten().find(|one| one.witnesses() == 0);
+            let seen = || Assessment::from_observation_count(1, String::new());
+            (node.to_string(), gap.unwrap_or_else(seen))
         };
-        let gap = Assessment::untested(reason).with_remedy("see tribunal.log, or check it with `tribunal doctor`");
-        Some(BuiltInProperty::Statuses.property(gap.fail_if_untested()))
+        // Only the leader recognizes its `id`, and that shows as its name in `leader`.
+        let unread = selected
+            .iter()
+            .filter(|name| !self.changes().is_empty() && !self.has_field(if **name == "id" { "leader" } else { name }));
+        let unread = unread.map(|name| ((*name).to_owned(), blind(text!("the rule for `{name}` never matched"))));
+        let dispute = self.quiet_dispute(nodes).filter(|_| compares).map(|conflict| {
+            let reason = text!(
+                "{}, and `applied` does not follow the data",
+                conflict.describe_digests()
+            );
+            let gap = Assessment::untested(reason).with_remedy("read both fields under one lock");
+            ("digest".to_owned(), gap)
+        });
+
+        let assessment = Assessment::of_subjects(
+            nodes.iter().copied().map(of_node).chain(unread).chain(dispute),
+            |count| format!("{}, until the end of the run", count.format_with_noun("node")),
+            "the cluster had no members",
+        );
+        BuiltInProperty::Statuses.property(assessment.fail_if_untested())
     }
 
     fn digests_property(&self, nodes: &[NodeId]) -> Assessed {
-        let alone = Vec::from_iter(nodes.iter().filter(|node| !self.has_agreed(**node)));
-        BuiltInProperty::MembersAgree.property(match &self.divergence {
-            Some(conflict) => Assessment::violated(conflict.describe_digests()),
-            None if self.agreements > 0 && !alone.is_empty() => Assessment::untested(format!(
-                "no digest of {} had the same applied index as that of another node",
-                listed(alone)
+        BuiltInProperty::MembersAgree.property(match (self.digests.divergence(), &self.digests.suspicion) {
+            (Some(conflict), _) => Assessment::violated(conflict.describe_digests()),
+            (None, Some(conflict)) => Assessment::untested(text!(
+                "{}; later samples did not confirm that, so the two fields may be from different moments",
+                conflict.describe_digests()
             )),
-            None => Assessment::pass_if_observed(
-                self.agreements,
-                |count| format!("the digests agreed at {}", count.format_with_noun("sampled state")),
-                "no two nodes reported a changing digest at the same applied index",
+            (None, None) => Assessment::of_subjects(
+                nodes.iter().map(|node| (node, self.assess_digests(*node))),
+                |count| format!("a node had the digest of another {}", count.format_with_noun("time")),
+                "the cluster had no members",
             ),
         })
     }
 
-    fn leaders_property(&self) -> Assessed {
-        BuiltInProperty::OneLeader.property(match &self.two_leaders {
-            Some(conflict) => Assessment::violated(conflict.leaders_brief()),
-            None => Assessment::pass_if_observed(
-                self.led_terms(),
+    fn leaders_property(&self, nodes: &[NodeId]) -> Assessed {
+        let is_constant = |node: &&NodeId| self.record(**node).is_some_and(|record| !record.has_changed);
+        let constant = nodes.iter().find(is_constant);
+        let gap = nodes.iter().find_map(|node| self.sight(*node, &[]).err());
+        let gap = gap.or(constant.map(|node| Assessment::untested(text!("the `status` of {node} never changed"))));
+
+        BuiltInProperty::OneLeader.property(match (&self.leaders.confirmed, &self.leaders.suspicion, gap) {
+            (Some(conflict), ..) => Assessment::violated(conflict.describe_leaders()),
+            (None, Some(conflict), _) => Assessment::untested(conflict.describe_suspected_leaders()),
+            (None, None, Some(gap)) => gap,
+            (None, None, None) => Assessment::pass_if_observed(
+                self.leaders.led_terms(),
                 |count| format!("one leader in each of {}", count.format_with_noun("sampled term")),
                 "no status had both a leader's role and a `term`",
             ),
         })
     }
 
-    fn catch_up_property(&self) -> Assessed {
+    fn catch_up_property(&self, nodes: &[NodeId]) -> Assessed {
+        let nodes = nodes.iter().filter(|_| !self.catch_ups.is_empty());
         BuiltInProperty::FollowersCatchUp.property(match &self.stuck {
             Some(stuck) => Assessment::violated(stuck.describe()),
-            None => Assessment::pass_if_observed(
-                self.catch_ups,
+            None => Assessment::of_subjects(
+                nodes.filter_map(|node| Some((node, self.assess_catch_up(*node)?))),
                 |count| {
-                    format!(
-                        "a follower reached its leader's index {}",
-                        count.format_with_noun("time")
-                    )
+                    let times = count.format_with_noun("time");
+                    format!("a follower reached its leader's index {times}")
                 },
                 "no leader and follower both reported `applied` or `commit`",
             ),
@@ -179,51 +246,6 @@ impl StatusLog {
     }
 }
 
-impl Conflict {
-    fn leaders_brief(&self) -> Text {
-        text!("{} and {} both led term {}", self.first.node, self.second.node, self.at)
-    }
-
-    fn describe_claims(&self) -> Text {
-        let [first, second] = [&self.first, &self.second].map(|one| text!("{} at {}", one.node, moment(one.time_ns)));
-        text!("They reported that in their statuses: {first}, and {second}.")
-    }
-
-    pub(crate) fn describe_digests(&self) -> Text {
-        let [first, second] = [&self.first, &self.second].map(|one| {
-            let digest = Text::data(one.status.digest.as_deref().unwrap_or_default());
-            text!("{} had digest {digest} at {}", one.node, moment(one.time_ns))
-        });
-        text!("at applied index {}, {first}, but {second}", self.at)
-    }
-}
-
-impl StuckFollower {
-    fn describe(&self) -> Text {
-        let [own, target] = [&self.follower, &self.leader].map(|one| one.status.progress().unwrap_or_default());
-        let name = self.follower.status.applied.map_or("commit", |_| "applied");
-        text!(
-            "{} stayed at {name} index {own} at least from {} to {}, although {} had already reached {target}",
-            self.follower.node,
-            moment(self.since_ns),
-            moment(self.follower.time_ns),
-            self.leader.node,
-        )
-    }
-
-    fn finding(&self) -> Finding {
-        let sentence = text!(
-            "{} did not catch up with its leader. All nodes were connected and writes succeeded, but {}.",
-            self.follower.node,
-            self.describe()
-        );
-        Finding {
-            time_ns: self.follower.time_ns,
-            ..Finding::new(
-                BuiltInProperty::FollowersCatchUp.id(),
-                AnomalyClass::BrokenPromise,
-                sentence,
-            )
-        }
-    }
+fn blind(reason: Text) -> Assessment {
+    Assessment::untested(reason).with_remedy("see tribunal.log, or check it with `tribunal doctor`")
 }

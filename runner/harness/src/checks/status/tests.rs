@@ -1,7 +1,11 @@
+use rand::{RngExt as _, SeedableRng as _};
 use tribunal_history::status::{Status, StatusSample};
 use tribunal_history::{Incarnation, NodeId, Outcome};
 
 use super::*;
+
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const ROUND_NS: u64 = 100_000_000;
 
 /// Parses `ROLE TERM APPLIED DIGEST`, in which `-` is a missing field.
 pub(crate) fn sample(time_ns: u64, node: u16, text: &str) -> StatusSample {
@@ -14,101 +18,178 @@ pub(crate) fn sample(time_ns: u64, node: u16, text: &str) -> StatusSample {
     StatusSample::new(time_ns, NodeId(node), Incarnation(0), status)
 }
 
-fn log(samples: &[(u16, &str)]) -> StatusLog {
+/// Samples three nodes ten times a second. The last round is on the quiet cluster, and an empty text is no response.
+fn log(rounds: u64, mut status: impl FnMut(u64, u16) -> String) -> StatusLog {
     let mut log = StatusLog::default();
-    for (time_ns, (node, status)) in (0..).zip(samples) {
-        log.add(sample(time_ns, *node, status));
+    for round in 0..rounds {
+        for node in 1..=3 {
+            let text = status(round, node);
+            if !text.is_empty() {
+                log.add(sample(round * ROUND_NS, node, &text));
+            }
+        }
     }
+    log.quiet_since_ns = Some((rounds - 1) * ROUND_NS);
+    log.catch_ups.add(NodeId(2), Ok(()));
+    log.catch_ups.add(NodeId(3), Ok(()));
     log
 }
 
-#[test]
-fn two_claims_to_one_term_are_a_violation() {
-    // A deposed leader may go on claiming its old term, and a term may fall after a power failure.
-    let correct = log(&[
-        (1, "leader 1 - -"),
-        (2, "leader 2 - -"),
-        (1, "leader 1 5 -"),
-        (2, "follower 1 - -"),
-    ]);
-    let broken = log(&[(1, "leader 2 - -"), (1, "follower 3 - -"), (2, "leader 2 - -")]);
-    let without_terms = log(&[(1, "leader - - -"), (2, "leader - - -")]);
+fn role(leads: bool) -> &'static str {
+    if leads { "leader" } else { "follower" }
+}
 
-    assert_eq!(broken.leaders_property().detail(), "n1 and n2 both led term 2");
-    BuiltInProperty::OneLeader
-        .assert_expected_outcomes([correct, broken, without_terms].map(|log| log.leaders_property()));
+fn healthy(round: u64, node: u16) -> String {
+    format!("{} 1 {round} d{round}", role(node == 1))
 }
 
 #[test]
-fn two_digests_at_one_index_are_a_violation() {
-    let lagging = log(&[
-        (1, "- - 1 a"),
-        (1, "- - 2 b"),
-        (1, "- - 3 c"),
-        (2, "- - 1 a"),
-        (2, "- - 3 c"),
-    ]);
-    // The conflict stays, although a snapshot repairs the replica.
-    let repaired = log(&[(1, "- - 2 b"), (2, "- - 2 x"), (1, "- - 3 c"), (2, "- - 3 c")]);
-    let constant = log(&[(1, "- - 1 a"), (2, "- - 1 a"), (1, "- - 2 a"), (2, "- - 2 a")]);
+fn leaders_that_commit_side_by_side_are_a_violation() {
+    let broken = log(100, |round, node| {
+        format!(
+            "{} 2 {round} -",
+            role(node == 1 || node == 2 && (10..60).contains(&round))
+        )
+    });
+    let without_terms = log(100, |round, node| format!("{} - {round} -", role(node < 3)));
+
+    assert_eq!(broken.leaders_property(&NODES).detail(), "n1 and n2 both led term 2");
+    BuiltInProperty::OneLeader
+        .assert_expected_outcomes([log(100, healthy), broken, without_terms].map(|log| log.leaders_property(&NODES)));
+}
+
+#[test]
+fn claims_to_one_term_that_a_convention_explains_are_a_note() {
+    // n1 is cut off in round 20, applies its backlog for two seconds, and learns of n2 in round 80.
+    let log = log(100, |round, node| match node {
+        1 if round < 80 => format!("leader 1 {} -", round.min(40)),
+        _ => format!("{} 1 {round} -", role(node == 2 && round > 22)),
+    });
+    let property = log.leaders_property(&NODES);
+    assert_eq!(property.verdict(), Outcome::Vacuous);
+    assert!(property.detail().starts_with("n1 and n2 both claimed term 1, but"));
+    assert!(log.is_settled(&NODES, StatusChecks::default()));
+}
+
+#[test]
+fn claims_that_outlast_the_quiet_wait_are_a_violation() {
+    let mut log = log(5, |_, node| format!("{} 4 - -", role(node > 1)));
+    assert!(log.leaders.confirmed.is_none() && !log.is_settled(&NODES, StatusChecks::default()));
+
+    log.confirm_rivals(&NODES);
+    assert_eq!(log.leaders_property(&NODES).detail(), "n2 and n3 both led term 4");
+}
+
+/// Returns a log in which n2 has other data in these rounds, and no node makes progress in those of `rest`.
+fn diverged(rounds: std::ops::Range<u64>, rest: std::ops::Range<u64>) -> StatusLog {
+    log(100, |round, node| {
+        let index = if rest.contains(&round) { rest.start } else { round };
+        let is_wrong = node == 2 && rounds.contains(&round);
+        format!(
+            "{} 1 {index} {}{index}",
+            role(node == 1),
+            if is_wrong { "x" } else { "d" }
+        )
+    })
+}
+
+#[test]
+fn digests_that_differ_for_long_or_at_rest_are_a_violation() {
+    let constant = log(100, |round, _| format!("- - {round} a"));
     BuiltInProperty::MembersAgree.assert_expected_outcomes(
-        [lagging, repaired, constant].map(|log| log.digests_property(&[NodeId(1), NodeId(2)])),
+        [log(100, healthy), diverged(10..40, 0..0), constant].map(|log| log.digests_property(&NODES)),
     );
 
-    let replaced = log(&[(1, "- - 2 b"), (1, "- - 2 a")]);
-    assert_eq!(replaced.digests_property(&[]).verdict(), Outcome::Fail);
+    // The finding is at the first difference, and stays although a snapshot repairs the replica.
+    let at_rest = diverged(10..16, 12..16);
+    assert_eq!(at_rest.digests.divergence().map(|conflict| conflict.at), Some(10));
+    let brief = diverged(10..16, 0..0).digests_property(&NODES);
+    assert!(brief.verdict() == Outcome::Vacuous && brief.detail().contains("did not confirm"));
+}
+
+#[test]
+fn fields_from_different_moments_are_no_violation() {
+    let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(1);
+    for (writes_per_round, cached_rounds) in [(1, 1), (3, 1), (30, 1), (3, 10)] {
+        let mut cache = [const { String::new() }; 4];
+        let late = log(3_000, |round, node| {
+            if round % cached_rounds == 0 {
+                let index = round * writes_per_round + rng.random_range(0..writes_per_round);
+                let data = index + rng.random_range(0..2) + u64::from(node == 1);
+                cache[usize::from(node)] = format!("- - {index} d{data}");
+            }
+            cache[usize::from(node)].clone()
+        });
+        assert!(late.digests.suspicion.is_some() && late.digests.divergence().is_none());
+    }
+
+    // The index is published for every 50 writes. n3 is cut off in round 60, and the writes end in round 70.
+    let coarse = log(100, |round, node| {
+        let data = round.min(if node == 3 { 60 } else { 70 });
+        format!("- - {} d{data}", data / 50 * 50)
+    });
+    assert!(coarse.digests.divergence().is_none());
+    let gap = coarse.statuses_property(&NODES, StatusChecks::default(), &[]);
+    assert!(gap.verdict() == Outcome::Fail && gap.detail().contains("does not follow the data"));
 }
 
 #[test]
 fn node_that_escapes_a_check_is_named() {
-    let nodes = [1, 2, 3].map(NodeId);
-    let with_third = |third: &[(u16, &str)]| {
-        let others = [(1, "- - 1 a"), (2, "- - 1 a"), (1, "- - 2 b"), (2, "- - 2 b")];
-        log(&[&others[..], third].concat())
-    };
-    let gap = |log: &StatusLog| log.missing_statuses_property(&nodes, StatusChecks::default());
-
-    for (third, expected) in [
-        (&[][..], "n3 never returned"),
-        (&[(3, "follower - - -")], "of n3 never had `applied` or `commit`"),
-        (&[(3, "follower - 2 -")], "of n3 never had `applied` and `digest`"),
+    let checks = StatusChecks::default();
+    let complete = log(10, healthy);
+    for (from, third, expected) in [
+        (0, "", "n3 never returned a `status`;"),
+        (5, "", "n3 last returned a `status` at 0.400 s"),
+        (
+            0,
+            "follower 1 - -",
+            "n3 never returned a `status` with `applied` or `commit`",
+        ),
+        (0, "follower 1 99 -", "the index in the `status` of n3 never advanced"),
+        (5, "follower 1 9 -", "n3 last returned a `status` with `digest`"),
     ] {
-        let log = with_third(third);
-        let property = gap(&log).expect(expected);
-        assert!(property.detail().contains(expected), "{property:?}");
-        BuiltInProperty::Statuses.assert_expected_outcomes([property]);
-        assert_eq!(log.digests_property(&nodes).verdict(), Outcome::Vacuous);
-        assert!(log.missing_statuses_property(&nodes, StatusChecks::NONE).is_none());
+        let log = log(10, |round, node| match node == 3 && round >= from {
+            true => third.to_owned(),
+            false => healthy(round, node),
+        });
+        let gap = log.statuses_property(&NODES, checks, &[]);
+        assert!(gap.detail().contains(expected), "{gap:?}");
+        BuiltInProperty::Statuses.assert_expected_outcomes([complete.statuses_property(&NODES, checks, &[]), gap]);
+
+        assert_eq!(log.digests_property(&NODES).verdict(), Outcome::Vacuous);
+        let unchecked = log.statuses_property(&NODES, StatusChecks::NONE, &[]);
+        assert_eq!(unchecked.verdict(), Outcome::Pass);
     }
 
-    let complete = with_third(&[(3, "- - 2 b")]);
-    assert!(gap(&complete).is_none());
-    assert_eq!(complete.digests_property(&nodes).verdict(), Outcome::Pass);
+    let unread = complete.statuses_property(&NODES, checks, &["term", "commit"]);
+    assert!(unread.detail().starts_with("the rule for `commit` never matched"));
 }
 
 #[test]
 fn disabled_checks_have_no_findings() {
-    let log = log(&[(1, "leader 1 1 a"), (2, "leader 1 1 b")]);
+    let log = log(50, |round, node| format!("leader 1 {round} {node}-{round}"));
     assert_eq!(log.safety_findings(StatusChecks::default()).count(), 2);
     assert_eq!(log.safety_findings(StatusChecks::NONE).count(), 0);
 }
 
 #[test]
-fn stuck_follower_is_a_violation() {
-    let mut cases = [(); 3].map(|()| StatusLog::default());
-    cases[0].catch_ups = 2;
-    cases[1].catch_ups = 2;
+fn each_follower_has_to_catch_up() {
+    let mut cases = [(); 3].map(|()| log(10, healthy));
     cases[1].stuck = Some(StuckFollower {
         follower: sample(16_000_000_000, 2, "follower 1 4 -"),
         since_ns: 1_000_000_000,
         leader: sample(0, 1, "leader 1 9 -"),
     });
+    let slow = CatchUpGap::Slow { index: 4, target: 9 };
+    cases[2].catch_ups.add(NodeId(3), Err(slow));
+    cases[2].catch_ups.add(NodeId(3), Ok(()));
+    let gap = cases[2].statuses_property(&NODES, StatusChecks::default(), &[]);
+    assert_eq!(gap.verdict(), Outcome::Fail);
 
-    let properties = cases.map(|log| log.catch_up_property());
+    let properties = cases.map(|log| log.catch_up_property(&NODES));
     assert_eq!(
         properties[1].detail(),
         "n2 stayed at applied index 4 at least from 1.000 s to 16.000 s, although n1 had already reached 9"
     );
     BuiltInProperty::FollowersCatchUp.assert_expected_outcomes(properties);
-    BuiltInProperty::Replicas.assert_expected_outcomes([never_compared_property()]);
 }

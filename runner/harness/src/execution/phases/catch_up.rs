@@ -1,23 +1,21 @@
-//! Waits for the followers of a healthy cluster to reach their leader's index.
+//! The waits for the statuses of a healthy cluster.
 //!
 //! The next election or restart would repair a follower that is stuck, so the run must wait for it on purpose. Only a
-//! follower that keeps responding, while writes keep succeeding, is blamed.
+//! follower that keeps responding, while writes keep succeeding, is blamed. Any other that does not arrive is a gap.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribunal_history::NodeId;
 use tribunal_history::status::StatusSample;
+use tribunal_nemesis::Waited;
 use tribunal_workload::Client as _;
 use tribunal_world::World;
 
 use super::{PhaseRunner, RunWorker};
-use crate::checks::status::StuckFollower;
+use crate::checks::status::{CatchUpGap, StuckFollower};
 use crate::execution::recorder::Recorder;
 use crate::support::nanos;
-
-/// A node that has not responded for this long is down, or cannot be judged. It is several slow samples.
-const SILENCE_MAX: Duration = Duration::from_secs(4);
 
 /// The whole wait, as a multiple of the bound. A follower that keeps making progress gets no longer.
 const BOUNDS_MAX: u32 = 4;
@@ -35,6 +33,7 @@ pub(super) struct CatchUpWait<'a> {
 }
 
 struct Progress {
+    /// Its last response with an index, since the start of the wait.
     sample: Option<StatusSample>,
     since: Duration,
 }
@@ -47,7 +46,8 @@ impl<'a> CatchUpWait<'a> {
         leader.status.progress()?;
 
         let began = recorder.elapsed();
-        let followers = nodes.into_iter().filter(|node| *node != leader.node);
+        let has_gap = |node| recorder.with_statuses(|log| log.catch_ups.has_gap(node));
+        let followers = nodes.into_iter().filter(|node| *node != leader.node && !has_gap(*node));
         let behind = followers.map(|node| {
             (
                 node,
@@ -66,51 +66,56 @@ impl<'a> CatchUpWait<'a> {
         })
     }
 
-    /// Records the followers that have caught up or are stuck. Returns true while others are awaited.
+    /// Records the result of each follower that has one. Returns true while others are awaited.
     pub(crate) fn poll(&mut self) -> bool {
         let mut behind = std::mem::take(&mut self.behind);
-        behind.retain(|node, progress| self.is_awaited(*node, progress));
+        // The exit of a node is a violation of its own.
+        behind.retain(|node, progress| !self.recorder.has_exited(*node) && self.is_awaited(*node, progress));
         self.behind = behind;
-        !self.behind.is_empty() && self.recorder.elapsed() < self.began + self.bound * BOUNDS_MAX
+        !self.behind.is_empty()
     }
 
     fn is_awaited(&self, node: NodeId, progress: &mut Progress) -> bool {
         let recorder = self.recorder;
-        let now = recorder.elapsed();
-        let Some(latest) = recorder.with_statuses(|log| log.latest(node).cloned()) else {
-            return false;
+        let end = |result| {
+            recorder.with_statuses(|log| log.catch_ups.add(node, result));
+            false
         };
-        let responded = Duration::from_nanos(latest.time_ns);
-        if responded < self.began {
-            return now < self.began + SILENCE_MAX;
-        }
-        if latest.status.progress().is_none() || now > responded + SILENCE_MAX {
-            return false;
-        }
-        if latest.status.progress() >= self.leader.status.progress() {
-            recorder.with_statuses(|log| log.catch_ups += 1);
-            return false;
+
+        let latest = recorder.with_statuses(|log| log.latest(node).cloned());
+        if let Some(latest) = latest.filter(|one| one.time_ns >= nanos(self.began) && one.status.progress().is_some()) {
+            let position = |sample: &StatusSample| (sample.incarnation, sample.status.progress());
+            if progress.sample.as_ref().map(position) != Some(position(&latest)) {
+                progress.since = Duration::from_nanos(latest.time_ns);
+            }
+            progress.sample = Some(latest);
         }
 
-        let position = |sample: &StatusSample| (sample.incarnation, sample.status.progress());
-        if progress.sample.as_ref().map(position) != Some(position(&latest)) {
-            progress.since = responded;
-            progress.sample = Some(latest.clone());
+        let now = recorder.elapsed();
+        let responded_ns = progress.sample.as_ref().map_or(nanos(self.began), |one| one.time_ns);
+        let responded = Duration::from_nanos(responded_ns);
+        if now > responded + self.bound {
+            return end(Err(CatchUpGap::Silent { since_ns: responded_ns }));
         }
-        if responded < progress.since + self.bound {
-            return true;
-        }
+        let Some(latest) = &progress.sample else { return true };
 
-        let recently = recorder.start_time() + progress.since + self.bound / 2;
-        if recorder.has_acknowledged_write_since(recently, &[]) {
+        let [index, target] = [latest, &self.leader].map(|one| one.status.progress().unwrap_or_default());
+        let since_ns = nanos(progress.since);
+        if index >= target {
+            end(Ok(()))
+        } else if responded < progress.since + self.bound {
+            now < self.began + self.bound * BOUNDS_MAX || end(Err(CatchUpGap::Slow { index, target }))
+        } else if recorder.has_acknowledged_write_since(recorder.start_time() + progress.since + self.bound / 2, &[]) {
             let stuck = StuckFollower {
-                follower: latest,
-                since_ns: nanos(progress.since),
+                follower: latest.clone(),
+                since_ns,
                 leader: self.leader.clone(),
             };
             recorder.with_statuses(|log| _ = log.stuck.get_or_insert(stuck));
+            false
+        } else {
+            end(Err(CatchUpGap::NoWrites { since_ns }))
         }
-        false
     }
 }
 
@@ -141,5 +146,25 @@ impl<W: World> PhaseRunner<'_, W> {
 
         // Each follower has a bound of its own, and its result is in the log of the statuses.
         let _ = self.workload_watch().retry(Duration::MAX, write_and_poll).await;
+    }
+
+    /// Samples the cluster after its last request, until that has refuted or confirmed each suspicion.
+    pub(super) async fn sample_quiet_cluster(&self) {
+        if !self.spec.system.has_status() {
+            return;
+        }
+        let mut nodes = self.world.nodes();
+        nodes.retain(|node| !self.recorder.has_exited(*node));
+        let began_ns = nanos(self.recorder.elapsed());
+        self.recorder.with_statuses(|log| log.quiet_since_ns = Some(began_ns));
+
+        let checks = self.spec.system.status_checks;
+        let is_settled = || self.recorder.with_statuses(|log| log.is_settled(&nodes, checks));
+        let waited = self.watch().until(self.spec.checks.liveness_bound, is_settled).await;
+        self.recorder.with_statuses(|log| match waited {
+            Waited::Met(()) => {}
+            Waited::Missed(()) => log.confirm_rivals(&nodes),
+            Waited::Blind => log.quiet_since_ns = None,
+        });
     }
 }

@@ -112,6 +112,8 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         let create_client = |number| self.new_worker(nodes[number as usize % nodes.len()], number);
         let mut clients: Vec<_> = (0..self.spec.clients.count).map(create_client).collect();
 
+        seen.members = self.world.nodes();
+        let initial_dumps = self.dump_replicas(Duration::ZERO).await;
         let first_keys = match self.send_first_requests(&mut clients).await {
             Ok(keys) => keys,
             Err(error) => {
@@ -130,6 +132,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             clients_stopped,
         } = self.run_safety_phase(clients, schedule, seen).await;
         keys.main.extend(first_keys);
+        seen.members = self.world.nodes();
         seen.follower_reads = follower_reads;
         seen.clients_stopped = Some(clients_stopped);
 
@@ -146,6 +149,9 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         }
         if !self.is_stopped() {
             self.run_final_reads(keys, seen).await;
+        }
+        if let Some((dumps, initial)) = seen.holdings.as_mut().zip(initial_dumps) {
+            dumps.compare_with_start(&initial);
         }
         if let Some((recall, missed_write)) = self.recall_majorities(seen).await {
             seen.properties.push(recall);
@@ -335,11 +341,10 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         }
 
         let bound = self.spec.checks.liveness_bound;
-        if let Some(cluster) = self.cluster.filter(|_| !seen.have_replicas_diverged()) {
-            seen.holdings = unless_stopped(self.stop, NodeDumps::at_rest(cluster, bound))
-                .await
-                .flatten();
+        if !seen.have_replicas_diverged() {
+            seen.holdings = self.dump_replicas(bound).await;
         }
+        self.sample_quiet_cluster().await;
         if self.spec.system.replica_comparison == ReplicaComparison::Never {
             return;
         }
@@ -356,6 +361,10 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             difference.seen = self.recorder.elapsed();
         }
         seen.agreement = Some(seen.agreement.take().unwrap_or_default().and(final_agreement));
+    }
+
+    async fn dump_replicas(&self, bound: Duration) -> Option<NodeDumps> {
+        unless_stopped(self.stop, NodeDumps::at_rest(self.cluster?, bound)).await?
     }
 
     /// Reads through every node until nothing is missing, or until the number of missing items has not fallen for the

@@ -94,6 +94,10 @@ impl FieldRules {
         Ok(Self(all))
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
+        self.0.iter().map(|(name, _)| *name)
+    }
+
     /// Returns the fields of a response, of which `ok` has `selected` a part. A field with a rule comes only from that.
     pub(crate) fn select(&self, selected: &Selection, response: &Response, arguments: &Arguments) -> Value {
         let text = selected.to_text();

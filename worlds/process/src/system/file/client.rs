@@ -158,6 +158,11 @@ impl ClientSettings {
         self.declared.is_some()
     }
 
+    /// Returns the fields of the declared status that have a rule.
+    pub fn selected_status_fields(&self) -> Vec<&'static str> {
+        Vec::from_iter(self.declared.iter().flat_map(|declared| declared.status_fields.names()))
+    }
+
     /// Returns true if the declared compare-and-set sends the version from an earlier read.
     pub fn has_versions(&self) -> bool {
         self.declared.as_ref().is_some_and(|declared| declared.has_versions())

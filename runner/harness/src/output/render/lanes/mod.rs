@@ -182,7 +182,7 @@ impl<'a> ClusterView<'a> {
     }
 
     fn is_sampled_divergence(&self, finding: &Finding) -> bool {
-        let conflict = self.traces.statuses.divergence.as_ref();
+        let conflict = self.traces.statuses.digests.divergence();
         finding.class == AnomalyClass::MembersDiffer
             && conflict.is_some_and(|one| one.second.time_ns == finding.time_ns)
     }
@@ -198,7 +198,7 @@ impl<'a> ClusterView<'a> {
             .copied()
             .chain([finding])
             .any(|one| self.is_sampled_divergence(one));
-        let divergence = log.divergence.as_ref().filter(|conflict| {
+        let divergence = log.digests.first_difference().filter(|conflict| {
             self.traces.checks.digests && (tells_divergence || conflict.second.time_ns <= finding.time_ns)
         });
 
@@ -217,7 +217,8 @@ impl<'a> ClusterView<'a> {
             }));
         }
         if let Some(conflict) = log
-            .two_leaders
+            .leaders
+            .confirmed
             .as_ref()
             .filter(|_| finding.property == BuiltInProperty::OneLeader.id())
         {

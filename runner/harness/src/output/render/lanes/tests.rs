@@ -131,8 +131,10 @@ fn violations_from_one_move_are_one_finding_with_their_story() {
 #[test]
 fn divergence_after_the_write_is_part_of_its_story() {
     let mut statuses = StatusLog::default();
-    statuses.add(sample(1_700 * MS, 1, "leader 1 7 x"));
-    statuses.add(sample(2_600 * MS, 2, "leader 2 7 y"));
+    for later_ms in [0, 3_000, 4_000] {
+        statuses.add(sample((1_700 + later_ms) * MS, 1, "leader 1 7 x"));
+        statuses.add(sample((2_600 + later_ms) * MS, 2, "leader 2 7 y"));
+    }
 
     let rendered = lost_writes(&statuses);
     assert_eq!(rendered.report.findings.len(), 1);
