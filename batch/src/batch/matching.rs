@@ -28,6 +28,7 @@ pub(super) fn is_same_failure(
     let mut names = [&id].into_iter().chain(former.synonyms());
     names.any(|name| *name == known_id)
         || is_known_lost_write(&known_id, &id)
+        || former.include_with_plain_site(known)
         || !has_exact_id && former.include(known, &id)
 }
 

@@ -1,12 +1,14 @@
 //! The exits of nodes, and the errors in their output that explain them.
 
+mod rust;
 mod trace;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::rust::PanicPlace;
 pub use self::trace::{exception_at, stack_trace};
 use self::trace::{is_stack_frame, parse_exception, truncate_line};
 use crate::log::{self, is_problem, is_routine};
@@ -18,6 +20,18 @@ const LAST_LINES: usize = 5;
 /// Number of lines after an error, apart from stack frames, within which it can still be the cause. Servers on the JVM
 /// log their whole shutdown after it, and others print statistics.
 const LINES_AFTER_MAX: usize = 100;
+
+/// Number of recurring messages after an exception which show that the program has gone on with its work.
+const WORK_LINES_MIN: usize = 10;
+
+/// Lowercase texts that mark a message as part of a shutdown, and so as no sign of work.
+const SHUTDOWN_MARKS: [&str; 6] = ["shut", "stopp", "closing", "closed", "exit", "terminat"];
+
+/// Lowercase texts with which a program reports that a part of it has died, which an earlier exception may explain.
+const CONSEQUENCE_MARKS: [&str; 6] = ["exception", "panick", "thread", "task", "worker", "channel"];
+
+/// Lowercase texts with which Python introduces an exception that does not end the process.
+const HANDLED_MARKS: [&str; 3] = ["during processing of request", "exception ignored", "exception in callback"];
 
 /// Lowercase texts that mark an error which a program does not expect to survive.
 const FATAL_MARKS: [&str; 6] = ["fatal", "unrecoverable", "panic", "abort", "assert", "crashed"];
@@ -127,10 +141,18 @@ pub struct CrashCause {
     last_line: Option<String>,
     /// The number of messages after the error.
     lines_after: usize,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    place: Option<Box<PanicPlace>>,
+    /// A fatal error after the exception, if either of them may have ended the process.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    later_error: Option<Box<str>>,
+    /// The last exception, if the process has survived it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    survived: Option<Box<Self>>,
 }
 
 impl CrashCause {
-    /// Finds the last exception or panic in the output of a process, or else an error that the process did not survive.
+    /// Finds the exception, panic or error in the output of a process that the process did not survive.
     pub fn from_output(output: &str, status: Termination) -> Self {
         let lines: Vec<&str> = output.lines().filter(|line| !line.trim().is_empty()).collect();
         let found = match status.signal() {
@@ -139,7 +161,7 @@ impl CrashCause {
             // No error sends such a signal, so whatever the process has logged before is another matter.
             Some(_) => find_cause(&lines).filter(|cause| cause.has_mark(&SIGNAL_MARKS)),
         };
-        let is_last = found.as_ref().is_some_and(|cause| cause.lines_after == 0);
+        let is_last = found.as_ref().is_some_and(|cause| cause.error.is_some() && cause.lines_after == 0);
         Self {
             last_line: lines.last().filter(|_| !is_last).map(|line| truncate_line(line)),
             ..found.unwrap_or_default()
@@ -150,7 +172,8 @@ impl CrashCause {
     pub fn from_error(message: &str) -> Self {
         Self {
             error: Some(message.to_owned()).filter(|message| !message.is_empty()),
-            site: trace::rust_source_file(message),
+            site: rust::source_file(message),
+            place: PanicPlace::find(message, &[]),
             ..Self::default()
         }
     }
@@ -168,6 +191,21 @@ impl CrashCause {
     /// Returns the function or the source file that raised the error, if the output names it.
     pub fn site(&self) -> Option<&str> {
         self.site.as_deref()
+    }
+
+    /// Returns what else the output says about the place of a Rust panic.
+    pub fn place(&self) -> Option<&PanicPlace> {
+        self.place.as_deref()
+    }
+
+    /// Returns a fatal error that follows the exception, if either of them may have ended the process.
+    pub fn later_error(&self) -> Option<&str> {
+        self.later_error.as_deref()
+    }
+
+    /// Returns the last exception in the output, if the process has survived it.
+    pub fn survived(&self) -> Option<&Self> {
+        self.survived.as_deref()
     }
 
     /// Returns the last line of the output, unless it belongs to the error.
@@ -198,7 +236,58 @@ impl fmt::Display for CrashCause {
 }
 
 fn find_cause(lines: &[&str]) -> Option<CrashCause> {
-    find_exception(lines).or_else(|| find_error(lines))
+    let Some((exception, after)) = find_exception(lines) else {
+        return find_error(lines);
+    };
+
+    let later = find_error(&after.messages);
+    let later = later.filter(|later| later.error().is_some_and(|error| !is_announcement(error) && !is_warning(error)));
+    let has_survived = match &later {
+        Some(later) => after.is_handled || after.work() >= WORK_LINES_MIN && !later.has_mark(&CONSEQUENCE_MARKS),
+        None => after.work() >= WORK_LINES_MIN && after.ends_at_work(),
+    };
+    if has_survived {
+        return Some(CrashCause {
+            survived: Some(Box::new(exception)),
+            ..later.unwrap_or_default()
+        });
+    }
+
+    // The other errors of a shutdown differ from run to run.
+    let later = later.filter(|later| later.has_mark(&FATAL_MARKS) || later.lines_after == 0);
+    Some(CrashCause {
+        later_error: later.and_then(|later| later.error).map(String::into_boxed_str),
+        ..exception
+    })
+}
+
+/// What a program has done after its last exception.
+struct Aftermath<'a> {
+    /// Its output, without stack frames.
+    messages: Vec<&'a str>,
+    /// True if servers routinely survive such an exception, as when a client has hung up.
+    is_handled: bool,
+}
+
+impl Aftermath<'_> {
+    /// Returns the number of messages of each kind that recurs.
+    fn recurring_kinds(&self) -> BTreeMap<String, usize> {
+        let mut kinds = BTreeMap::new();
+        for line in self.messages.iter().filter(|line| !has_mark(line, &SHUTDOWN_MARKS)) {
+            *kinds.entry(log::kind(line)).or_insert(0) += 1;
+        }
+        kinds.retain(|_, count| *count > 1);
+        kinds
+    }
+
+    fn work(&self) -> usize {
+        self.recurring_kinds().values().sum()
+    }
+
+    fn ends_at_work(&self) -> bool {
+        let last = self.messages.last();
+        last.is_some_and(|line| self.recurring_kinds().contains_key(&log::kind(line)))
+    }
 }
 
 /// A program that aborts says why at once, if at all.
@@ -206,7 +295,7 @@ fn find_cause_of_abort(lines: &[&str]) -> Option<CrashCause> {
     let last = lines.last()?;
     let is_explicit = |cause: &CrashCause| cause.has_mark(&FATAL_MARKS) || cause.has_mark(&SIGNAL_MARKS);
     match find_cause(lines) {
-        Some(cause) if cause.lines_after == 0 && !cause.error().is_some_and(is_warning) => Some(cause),
+        Some(cause) if cause.lines_after == 0 && cause.error().is_some_and(|error| !is_warning(error)) => Some(cause),
         _ if has_mark(last, &LIBC_MARKS) && !is_warning(last) => Some(CrashCause::from_error(&truncate_line(last))),
         cause => {
             cause.filter(|cause| is_explicit(cause) || cause.is_at_end() && !cause.error().is_some_and(is_warning))
@@ -214,20 +303,29 @@ fn find_cause_of_abort(lines: &[&str]) -> Option<CrashCause> {
     }
 }
 
-fn find_exception(lines: &[&str]) -> Option<CrashCause> {
+fn find_exception<'a>(lines: &'a [&'a str]) -> Option<(CrashCause, Aftermath<'a>)> {
     let exceptions = (0..lines.len())
         .rev()
-        .filter_map(|index| parse_exception(&lines[index..]));
-    let causes = exceptions.map(|exception| {
+        .filter_map(|index| Some((index, parse_exception(&lines[index..])?)));
+    let causes = exceptions.map(|(index, exception)| {
         let rest = exception.rest;
-        CrashCause {
-            lines_after: (0..rest.len()).filter(|index| !is_stack_frame(&rest[*index..])).count(),
+        let messages = (0..rest.len()).filter(|index| !is_stack_frame(&rest[*index..]));
+        let introduction = lines[..index].last();
+        let after = Aftermath {
+            messages: messages.map(|index| rest[index]).collect(),
+            is_handled: introduction.is_some_and(|line| has_mark(line, &HANDLED_MARKS))
+                || is_routine(&exception.message) && !is_fatal(&exception.message),
+        };
+        let cause = CrashCause {
+            lines_after: after.messages.len(),
+            place: PanicPlace::find(&exception.message, rest),
             error: Some(exception.message),
             site: exception.site,
-            last_line: None,
-        }
+            ..CrashCause::default()
+        };
+        (cause, after)
     });
-    let mut recent = causes.take_while(|cause| cause.lines_after <= LINES_AFTER_MAX);
+    let mut recent = causes.take_while(|(cause, _)| cause.lines_after <= LINES_AFTER_MAX);
 
     // One panic of Rust often causes others.
     let is_secondary = |cause: &CrashCause| {
@@ -236,11 +334,12 @@ fn find_exception(lines: &[&str]) -> Option<CrashCause> {
             .iter()
             .any(|mark| cause.error().is_some_and(|error| error.contains(mark)))
     };
-    let last = recent.next()?;
-    match is_secondary(&last) {
-        true => recent.find(|cause| !is_secondary(cause)).or(Some(last)),
-        false => Some(last),
-    }
+    let (last, after) = recent.next()?;
+    let first = match is_secondary(&last) {
+        true => recent.map(|(cause, _)| cause).find(|cause| !is_secondary(cause)),
+        false => None,
+    };
+    Some((first.unwrap_or(last), after))
 }
 
 /// Prefers a fatal error to an ordinary one, that to a warning, and each to a line that only announces the exit.
@@ -339,6 +438,11 @@ mod tests {
         let statistics = "keys: 0\nexpired: 0\nerrors: 0\n0 failed checks\ntable 1: ok\ntable 2: ok\nbye\n";
         for (log, expected) in [
             (format!("{python}{}disk full\n", "served\n".repeat(200)), None),
+            (format!("{python}{}", "served\n".repeat(40)), None),
+            (format!("{python}{}FATAL bad index\n", "served\n".repeat(40)), Some("FATAL bad index")),
+            (format!("{python}{}", "closing a session\n".repeat(40)), Some("ValueError: torn")),
+            (format!("{python}{}FATAL a task has died\n", "served\n".repeat(40)), Some("ValueError: torn")),
+            (format!("Exception ignored in: f\n{python}ERROR bad index\n"), Some("ERROR bad index")),
             ("Traceback (most recent call last):\n  File".to_owned(), None),
             (
                 "  [ERROR] bad node id\n  [INFO] exit code 1\n".to_owned(),

@@ -1,6 +1,6 @@
 //! Recognizes the stack traces of Rust, Go, Java, Python and C in a node's output.
 
-use super::LAST_LINES;
+use super::{LAST_LINES, rust};
 
 /// Maximum number of lines of a stack trace.
 const TRACE_LINES_MAX: usize = 40;
@@ -81,7 +81,7 @@ pub(super) fn parse_exception<'a>(lines: &'a [&'a str]) -> Option<Exception<'a>>
             Some((message, rest)) => (format!("{first} {message}"), rest),
             None => ((*first).to_owned(), rest),
         };
-        (truncate_line(&message), rust_source_file(first), rest)
+        (truncate_line(&message), rust::source_file(first), rest)
     } else if first.starts_with("SUMMARY: ") && first.contains("Sanitizer: ") {
         let function = first.rsplit_once(" in ").map(|(_, name)| name.to_owned());
         (truncate_line(first), function, rest)
@@ -111,15 +111,6 @@ pub(super) fn without_thread_and_place(error: &str) -> &str {
         .strip_prefix('\'')
         .and_then(|rest| Some(rest.rsplit_once("', ")?.0));
     quoted.unwrap_or_else(|| rest.split_once(": ").map_or("", |(_, message)| message))
-}
-
-/// Returns the path below `src` of the first Rust file that a text mentions with a line number.
-pub(super) fn rust_source_file(text: &str) -> Option<String> {
-    let before = &text[..text.find(".rs:")?];
-    let path = before.rsplit([' ', '\t', '\'', '"', '(', '[']).next()?;
-    let within_crate = path.rsplit_once("src/").map(|(_, rest)| rest);
-    let name = within_crate.or_else(|| path.rsplit('/').next())?;
-    (!name.is_empty()).then(|| format!("{name}.rs"))
 }
 
 /// Returns the innermost function of the program in the first goroutine, such as `raft.(*Log).commitTo`.

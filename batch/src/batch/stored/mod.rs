@@ -3,7 +3,7 @@
 //! Those releases kept some facts only in sentences, so this is the one module of the runner that parses any. Their IDs
 //! had fewer parts, and campaigns, searches and crash tests each named a crash in their own way.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use itertools::Itertools as _;
@@ -126,6 +126,40 @@ fn ids_in_campaigns(id: &FailureId, property: &str) -> Vec<FailureId> {
     ids.into_iter().map(FailureId::from).collect()
 }
 
+/// Returns the ID that a failure had while a site had one part, and the last exception named a crash even if the process
+/// had survived it. Returns `None` if that is its present ID.
+fn id_with_plain_site(id: &FailureId, output: &CrashCause) -> Option<FailureId> {
+    let parts = |output| FailureId::of_property("").with_cause(Some(&Cause::of_output(output))).to_string();
+    let before = parts(output.survived().unwrap_or(output));
+    let mut before = before.split('/').enumerate().filter(|(index, part)| {
+        *index < 2 || part.starts_with('x') || part.starts_with("in-")
+    }).map(|(_, part)| part);
+
+    // Without an error, the exit status follows.
+    let text = id.to_string();
+    let (start, end) = text.split_once(&parts(output))?;
+    let has_status = output.survived().is_some() && output.error().is_none();
+    let former = format!("{start}{}{}", before.join("/"), if has_status { "" } else { end });
+    (former != text).then(|| FailureId::from(former))
+}
+
+/// Returns false if a sentence about a crash names another crate or another fatal error than this output.
+fn may_describe(sentence: &str, output: &CrashCause) -> bool {
+    let package = output.place().and_then(|place| place.package.as_deref());
+    let names_package = |name: &str| [format!("{name}/src/"), format!("/{name}-")].iter().any(|path| sentence.contains(path));
+    let is_same_package = !sentence.contains(".rs:") || package.is_none_or(names_package);
+
+    // The sentence quotes the exception and the last line, and may be shortened.
+    let fatal_error = output.later_error().or_else(|| output.survived().and_then(|_| output.error()));
+    let quoted = sentence.split("; its last line: ").skip(1);
+    let mut quoted = quoted.map(|rest| stable_words(rest.split(EXIT_SEPARATOR).next().unwrap_or(rest), WORDS_SHOWN));
+    let is_same_end = fatal_error.is_none_or(|error| {
+        let ends = [error, output.last_line().unwrap_or(error)].map(|line| stable_words(line, WORDS_SHOWN));
+        quoted.any(|words| ends.iter().any(|end| words.iter().zip(end).all(|(one, other)| one == other)))
+    });
+    is_same_package && is_same_end
+}
+
 fn promise_in(sentence: &str) -> Option<&'static str> {
     let promises = [
         ("could receive, but a quorum", "replicated"),
@@ -143,6 +177,8 @@ pub(super) struct FormerIds {
     ids: BTreeSet<String>,
     /// The words of its errors.
     errors: BTreeSet<String>,
+    /// Those that lack only the last parts of a cause, each with the output that tells the failures behind it apart.
+    with_plain_site: BTreeMap<FailureId, CrashCause>,
 }
 
 impl FormerIds {
@@ -153,6 +189,24 @@ impl FormerIds {
             self.add_less_exact(&synonym, output);
             self.synonyms.insert(synonym);
         }
+
+        if let Some(output) = output
+            && let Some(former) = id_with_plain_site(id, output)
+        {
+            for former in ids_in_campaigns(&former, property).into_iter().chain([former]) {
+                // An `[[accepted]]` entry has no sentence, so that of an exception would accept each crash after it.
+                self.ids.extend(output.survived().is_none().then(|| former.to_string()));
+                self.with_plain_site.insert(former, output.clone());
+            }
+        }
+    }
+
+    /// Returns true if a failure in a baseline is this one, under an ID that did not tell it from similar crashes.
+    pub(crate) fn include_with_plain_site(&self, known: &SeenFailure) -> bool {
+        let examples = known.examples.iter().map(|example| &example.sentence);
+        let mut sentences = examples.chain([&known.sentence]);
+        let output = self.with_plain_site.get(&FailureId::with_faults(&known.id).0);
+        output.is_some_and(|output| sentences.any(|sentence| may_describe(sentence, output)))
     }
 
     pub(crate) fn synonyms(&self) -> impl Iterator<Item = &FailureId> {
@@ -232,7 +286,7 @@ impl FormerIds {
 }
 
 fn panic_source_file(id: &FailureId) -> Option<String> {
-    let site = id.cause().last().filter(|site| site.ends_with("_rs"))?;
+    let site = id.cause().iter().find(|site| site.starts_with("in-") && site.ends_with("_rs"))?;
     site.rsplit('-').next().map(str::to_owned)
 }
 

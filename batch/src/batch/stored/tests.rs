@@ -108,6 +108,32 @@ fn earlier_id_of_a_crash_matches_only_the_crash_that_it_was_recorded_for() {
 }
 
 #[test]
+fn id_with_a_plain_site_matches_only_the_crash_that_it_was_recorded_for() {
+    let panic = |path: &str| format!("thread 'main' panicked at {path}:41:18:\nexplicit panic");
+    let after_exception = |error: &str| format!("{KEY_ERROR}\n{}FATAL {error}", "served\n".repeat(40));
+    for (id, sentence, same, other) in [
+        (
+            "no-crash/explicit-panic/in-lib_rs",
+            "n1 exited: thread 'main' panicked at wal/src/lib.rs:7:18: explicit panic",
+            panic("wal/src/lib.rs"),
+            panic("raft/src/lib.rs"),
+        ),
+        (
+            "no-crash/keyerror-term/in-a-vote",
+            "n1 exited: KeyError: 'term'; its last line: FATAL bad index 7",
+            after_exception("bad index 9"),
+            after_exception("short read"),
+        ),
+    ] {
+        let mut known = failing(id, None);
+        known.failures[0].sentence = sentence.to_owned();
+        let baseline = tally(&known, &[], None);
+        let codes = [same, other].map(|output| tally(&crashing(&output), &[], Some(&baseline)).exit_code);
+        assert_eq!(codes, [0, 1], "{id}");
+    }
+}
+
+#[test]
 fn earlier_id_of_a_quorum_violation_matches_only_its_promise() {
     let sentence = "n1 acknowledged a write that only n1 could sync, but a quorum is 2 of 3";
     let is_excused = |promise: &str| {

@@ -45,7 +45,9 @@ impl Cause {
         Self::of_output(&CrashCause::from_error(error.unwrap_or_default()))
     }
 
-    fn of_output(output: &CrashCause) -> Self {
+    /// Returns the cause for what a program has printed. Each part makes the ones before it more specific, so an ID without
+    /// the last parts still names the failure.
+    pub fn of_output(output: &CrashCause) -> Self {
         let words = stable_words(output.message().unwrap_or_default(), WORDS_MAX);
         let (shown, hidden) = words.split_at(words.len().min(WORDS_SHOWN));
 
@@ -57,6 +59,13 @@ impl Cause {
         }];
         parts.extend((!hidden.is_empty()).then(|| format!("x{:04x}", digest(hidden))));
         parts.extend(output.site().map(|site| format!("in-{}", name_of_site(site))));
+        if let Some(place) = output.place() {
+            parts.extend(place.package.as_deref().map(|name| format!("of-{}", name_of_path(name))));
+            parts.extend(place.function.as_deref().map(|name| format!("fn-{}", name_of_path(name))));
+            parts.extend(place.column.map(|column| format!("column-{column}")));
+        }
+        let later = output.later_error().map(|error| stable_words(error, WORDS_MAX));
+        parts.extend(later.map(|words| format!("then-x{:04x}", digest(&words))));
         Self {
             parts,
             output: Some(output.clone()),
@@ -114,6 +123,11 @@ fn name_of_site(site: &str) -> String {
     let (name, suffix) = site.strip_suffix(".rs").map_or((site, ""), |name| (name, "_rs"));
     let words = name.split(|c: char| !c.is_ascii_alphabetic() && c != '_');
     words.filter(|word| !word.is_empty()).join("-").to_ascii_lowercase() + suffix
+}
+
+fn name_of_path(path: &str) -> String {
+    let words = path.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    words.filter(|word| !word.is_empty()).join("-").to_ascii_lowercase()
 }
 
 /// IDs are stored, so this must be the same in every release.

@@ -15,6 +15,19 @@ fn rust(thread: &str, place: &str, message: &str) -> String {
     format!("up\nthread '{thread}' panicked at {place}:\n{message}\nnote: run with `RUST_BACKTRACE=1`\n")
 }
 
+fn with_backtrace(place: &str, function: &str) -> String {
+    format!(
+        "thread 'main' panicked at {place}:\nno such entry\nstack backtrace:\n   0: core::option::expect_failed\n   \
+         1: kv::Raft::{function}\n   2: kv::main\n"
+    )
+}
+
+/// Returns the output of a server that survives an exception, and later logs an error.
+fn after_exception(lines_between: usize, error: &str) -> String {
+    let exception = python("\"wal.py\", line 4, in load", "KeyError: 'k1'");
+    format!("{exception}{}{error}\n", "INFO applied entry 7\n".repeat(lines_between))
+}
+
 fn go(message: &str, goroutine: u32, function: &str) -> String {
     format!(
         "panic: {message}\n\ngoroutine {goroutine} [running]:\npanic({{0x7, 0xc0}})\n\t/go/src/runtime/panic.go:7\n\
@@ -80,6 +93,10 @@ fn crashes_of_one_bug_have_one_cause() {
             "12:M 01 Jan 2027 # Unrecoverable error: short file\nkeys: 0\nexpired: 0".to_owned(),
             "980:M 02 Feb 2027 # Unrecoverable error: short file\nkeys: 5".to_owned(),
         ),
+        (rust("main", "wal/src/lib.rs:41:18", unwrap), rust("main", "wal/src/lib.rs:57:18", unwrap)),
+        (with_backtrace("src/raft.rs:41:18", "vote"), with_backtrace("src/raft.rs:57:22", "vote::{{closure}}")),
+        (after_exception(40, "FATAL bad index"), "FATAL bad index".to_owned()),
+        (after_exception(0, ""), after_exception(2, "Exiting with code 1")),
         ("voted for n2 in term 1".to_owned(), String::new()),
     ] {
         let [first, second] = [&one, &other].map(|output| cause(Termination::Code(1), output));
@@ -107,6 +124,15 @@ fn crashes_of_different_bugs_have_different_causes() {
         (
             rust("main", "src/wal/mod.rs:10:5", unwrap),
             rust("main", "src/raft/mod.rs:10:5", unwrap),
+        ),
+        (rust("main", "wal/src/lib.rs:10:5", unwrap), rust("main", "raft/src/lib.rs:10:5", unwrap)),
+        (rust("main", "src/raft.rs:41:18", unwrap), rust("main", "src/raft.rs:907:33", unwrap)),
+        (with_backtrace("src/raft.rs:41:18", "vote"), with_backtrace("src/raft.rs:907:18", "commit")),
+        (after_exception(40, "FATAL bad index"), after_exception(40, "FATAL short read")),
+        (after_exception(0, "FATAL bad index"), after_exception(0, "FATAL short read")),
+        (
+            rust("raft", "src/a.rs:1:1", "bad index") + "FATAL the core has stopped",
+            rust("raft", "src/a.rs:1:1", "short read") + "FATAL the core has stopped",
         ),
         (go(nil, 7, "raft.(*Log).at"), go(nil, 7, "raft.(*Node).vote")),
         (go("log is empty", 7, "raft.f"), go("term went back", 7, "raft.f")),
