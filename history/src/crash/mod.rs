@@ -31,7 +31,11 @@ const SHUTDOWN_MARKS: [&str; 6] = ["shut", "stopp", "closing", "closed", "exit",
 const CONSEQUENCE_MARKS: [&str; 6] = ["exception", "panick", "thread", "task", "worker", "channel"];
 
 /// Lowercase texts with which Python introduces an exception that does not end the process.
-const HANDLED_MARKS: [&str; 3] = ["during processing of request", "exception ignored", "exception in callback"];
+const HANDLED_MARKS: [&str; 3] = [
+    "during processing of request",
+    "exception ignored",
+    "exception in callback",
+];
 
 /// Lowercase texts that mark an error which a program does not expect to survive.
 const FATAL_MARKS: [&str; 6] = ["fatal", "unrecoverable", "panic", "abort", "assert", "crashed"];
@@ -161,7 +165,9 @@ impl CrashCause {
             // No error sends such a signal, so whatever the process has logged before is another matter.
             Some(_) => find_cause(&lines).filter(|cause| cause.has_mark(&SIGNAL_MARKS)),
         };
-        let is_last = found.as_ref().is_some_and(|cause| cause.error.is_some() && cause.lines_after == 0);
+        let is_last = found
+            .as_ref()
+            .is_some_and(|cause| cause.error.is_some() && cause.lines_after == 0);
         Self {
             last_line: lines.last().filter(|_| !is_last).map(|line| truncate_line(line)),
             ..found.unwrap_or_default()
@@ -241,7 +247,11 @@ fn find_cause(lines: &[&str]) -> Option<CrashCause> {
     };
 
     let later = find_error(&after.messages);
-    let later = later.filter(|later| later.error().is_some_and(|error| !is_announcement(error) && !is_warning(error)));
+    let later = later.filter(|later| {
+        later
+            .error()
+            .is_some_and(|error| !is_announcement(error) && !is_warning(error))
+    });
     let has_survived = match &later {
         Some(later) => after.is_handled || after.work() >= WORK_LINES_MIN && !later.has_mark(&CONSEQUENCE_MARKS),
         None => after.work() >= WORK_LINES_MIN && after.ends_at_work(),
@@ -439,10 +449,22 @@ mod tests {
         for (log, expected) in [
             (format!("{python}{}disk full\n", "served\n".repeat(200)), None),
             (format!("{python}{}", "served\n".repeat(40)), None),
-            (format!("{python}{}FATAL bad index\n", "served\n".repeat(40)), Some("FATAL bad index")),
-            (format!("{python}{}", "closing a session\n".repeat(40)), Some("ValueError: torn")),
-            (format!("{python}{}FATAL a task has died\n", "served\n".repeat(40)), Some("ValueError: torn")),
-            (format!("Exception ignored in: f\n{python}ERROR bad index\n"), Some("ERROR bad index")),
+            (
+                format!("{python}{}FATAL bad index\n", "served\n".repeat(40)),
+                Some("FATAL bad index"),
+            ),
+            (
+                format!("{python}{}", "closing a session\n".repeat(40)),
+                Some("ValueError: torn"),
+            ),
+            (
+                format!("{python}{}FATAL a task has died\n", "served\n".repeat(40)),
+                Some("ValueError: torn"),
+            ),
+            (
+                format!("Exception ignored in: f\n{python}ERROR bad index\n"),
+                Some("ERROR bad index"),
+            ),
             ("Traceback (most recent call last):\n  File".to_owned(), None),
             (
                 "  [ERROR] bad node id\n  [INFO] exit code 1\n".to_owned(),

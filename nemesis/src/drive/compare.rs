@@ -48,8 +48,7 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
             failover: Duration::ZERO,
         };
         link.orders().extend([quiet, Order::Compare, Order::End]);
-        // The clients limit the time of each order.
-        let _ = self.watch().until(Duration::MAX, || link.orders().is_empty()).await;
+        self.await_orders(link).await;
 
         let took = self.now().saturating_sub(began);
         self.comparisons.restarted = None;

@@ -15,7 +15,8 @@
 //! whole cluster is healed once more.
 //!
 //! Steps overlap only where the schedule says so. If a step is slow to undo, the next one starts late. It then ends as
-//! planned, but keeps at least half of its duration. No step starts after the time limit. The target gets one call at
+//! planned, but keeps at least half of its duration. No step starts after the time limit, except to
+//! complete an upgrade. The target gets one call at
 //! a time, however many faults are active.
 //!
 //! Two active faults never share a [`Footprint`]: the newer one moves to a free node if its target allows that, and
@@ -33,6 +34,7 @@
 mod adapt;
 mod compare;
 mod requested;
+mod rollout;
 mod walk;
 
 use std::collections::BTreeMap;
@@ -131,6 +133,7 @@ pub async fn drive<E: Env, T: Target>(
         seed: schedule.seed,
         inner_steps: 0,
         comparisons: compare::Comparisons::default(),
+        rollout: rollout::Rollout::default(),
         waiting_since: None,
         timing,
         stop,
@@ -162,6 +165,7 @@ struct Driver<'a, 't, E, T> {
     /// Number of faults that walks have started.
     inner_steps: u32,
     comparisons: compare::Comparisons,
+    rollout: rollout::Rollout,
     /// The time since which the next step has been waiting for its event.
     waiting_since: Option<Duration>,
     timing: Option<&'a mut AdaptiveTiming<'t>>,
@@ -207,6 +211,10 @@ impl<'a, E: Env, T: Target> Driver<'a, '_, E, T> {
         self.notify_triggers(|triggers| triggers.open(self.end.saturating_sub(self.began)));
 
         loop {
+            if let Some(link) = link {
+                self.audit_upgrades(link).await;
+            }
+
             // A trigger can fire after the last scheduled step, so with triggers the loop runs until the time limit.
             let next = self.next_action(next_step);
             let triggers_end = self.triggers.as_ref().map(|_| self.end);
@@ -277,6 +285,9 @@ impl<'a, E: Env, T: Target> Driver<'a, '_, E, T> {
         for number in next_step..self.scheduled_count {
             let detail = "the run ended before its turn".to_owned();
             self.set_outcome(number, Vec::new(), StepEnd::NotStarted, detail);
+        }
+        if let Some(link) = link {
+            self.finish_rollout(link).await;
         }
     }
 
@@ -604,6 +615,9 @@ impl<'a, E: Env, T: Target> Driver<'a, '_, E, T> {
 
         let ActiveStep { number, handle, .. } = self.active.remove(index);
         self.undo_fault(number, &handle).await;
+        if handle.is_proved() && handle.fault().kind() == FaultKind::Upgrade {
+            handle.nodes().iter().for_each(|node| self.rollout.note_upgrade(*node));
+        }
         let (end, detail) = match handle.effect() {
             Effect::Proved(proof) => (StepEnd::Effective, proof),
             Effect::NotYet(reason) => (StepEnd::NoEffect, reason),

@@ -87,8 +87,10 @@ pub enum Order {
     Burst(NodeId, u32),
     /// Wait until a node that has restarted accepts connections.
     AwaitRestart(NodeId),
-    /// Read the keys that were not yet read under this leader, and all keys on a node that was just upgraded.
+    /// Read the keys that were not yet read under this leader.
     Audit(Option<NodeId>),
+    /// Read all keys on a node that was just upgraded.
+    AuditUpgrade(NodeId),
     /// Compare the replicas. All nodes are connected, and there is no load.
     Compare,
     /// Wait until the followers have caught up. All nodes are connected, and the load goes on.
@@ -109,6 +111,8 @@ pub struct WalkRules {
     pub can_compare: bool,
     /// True if they are also compared after the restarts of the schedule.
     pub compares_after_restarts: bool,
+    /// True if the schedule has times that no order may delay.
+    pub has_own_times: bool,
     /// True if the nodes report how far they have come, and must catch up.
     pub can_await_followers: bool,
     /// True if the walk may also change the members and hand over the leadership, as far as the cluster can.
@@ -125,6 +129,8 @@ pub struct WalkRules {
     pub moves: Vec<Move>,
     /// The time within which any majority must acknowledge a write, if the store promises that.
     pub failover_bound: Option<Duration>,
+    /// The time within which a cluster without faults must acknowledge a write.
+    pub recovery_bound: Duration,
 }
 
 /// What a walk has observed beside the history.
@@ -158,7 +164,6 @@ pub struct WalkLink<'a> {
     pub(crate) rules: WalkRules,
     orders: Mutex<VecDeque<Order>>,
     result: Mutex<WalkResult>,
-    upgraded: Mutex<Option<NodeId>>,
 }
 
 impl<'a> WalkLink<'a> {
@@ -169,7 +174,6 @@ impl<'a> WalkLink<'a> {
             rules,
             orders: Mutex::default(),
             result: Mutex::default(),
-            upgraded: Mutex::default(),
         }
     }
 
@@ -191,15 +195,6 @@ impl<'a> WalkLink<'a> {
     /// Returns true if the walk has ended at an outage, a divergence or a stuck follower.
     pub fn has_found_violation(&self) -> bool {
         self.result().has_violation()
-    }
-
-    /// Returns the node that was upgraded since the last call. The next audit should read all keys on it.
-    pub fn take_upgraded_node(&self) -> Option<NodeId> {
-        self.upgraded().take()
-    }
-
-    pub(crate) fn upgraded(&self) -> MutexGuard<'_, Option<NodeId>> {
-        self.upgraded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn orders(&self) -> MutexGuard<'_, VecDeque<Order>> {

@@ -140,7 +140,8 @@ fn a_failure_is_reported_once_and_survives_a_merge() {
         "{out}"
     );
 
-    let merged = tribunal(dir.path(), 0, "merge first --baseline first --only-new --out merged");
+    // The known failure has ended each test early, and may have hidden others.
+    let merged = tribunal(dir.path(), 3, "merge first --baseline first --only-new --out merged");
     assert!(
         merged.contains("Known: ") && merged.contains("smallest test (workloads: register"),
         "{merged}"

@@ -129,11 +129,17 @@ fn ids_in_campaigns(id: &FailureId, property: &str) -> Vec<FailureId> {
 /// Returns the ID that a failure had while a site had one part, and the last exception named a crash even if the process
 /// had survived it. Returns `None` if that is its present ID.
 fn id_with_plain_site(id: &FailureId, output: &CrashCause) -> Option<FailureId> {
-    let parts = |output| FailureId::of_property("").with_cause(Some(&Cause::of_output(output))).to_string();
+    let parts = |output| {
+        FailureId::of_property("")
+            .with_cause(Some(&Cause::of_output(output)))
+            .to_string()
+    };
     let before = parts(output.survived().unwrap_or(output));
-    let mut before = before.split('/').enumerate().filter(|(index, part)| {
-        *index < 2 || part.starts_with('x') || part.starts_with("in-")
-    }).map(|(_, part)| part);
+    let mut before = before
+        .split('/')
+        .enumerate()
+        .filter(|(index, part)| *index < 2 || part.starts_with('x') || part.starts_with("in-"))
+        .map(|(_, part)| part);
 
     // Without an error, the exit status follows.
     let text = id.to_string();
@@ -146,16 +152,25 @@ fn id_with_plain_site(id: &FailureId, output: &CrashCause) -> Option<FailureId> 
 /// Returns false if a sentence about a crash names another crate or another fatal error than this output.
 fn may_describe(sentence: &str, output: &CrashCause) -> bool {
     let package = output.place().and_then(|place| place.package.as_deref());
-    let names_package = |name: &str| [format!("{name}/src/"), format!("/{name}-")].iter().any(|path| sentence.contains(path));
+    let names_package = |name: &str| {
+        [format!("{name}/src/"), format!("/{name}-")]
+            .iter()
+            .any(|path| sentence.contains(path))
+    };
     let is_same_package = !sentence.contains(".rs:") || package.is_none_or(names_package);
 
     // The sentence quotes the exception and the last line, and may be shortened.
-    let fatal_error = output.later_error().or_else(|| output.survived().and_then(|_| output.error()));
+    let fatal_error = output
+        .later_error()
+        .or_else(|| output.survived().and_then(|_| output.error()));
     let quoted = sentence.split("; its last line: ").skip(1);
     let mut quoted = quoted.map(|rest| stable_words(rest.split(EXIT_SEPARATOR).next().unwrap_or(rest), WORDS_SHOWN));
     let is_same_end = fatal_error.is_none_or(|error| {
         let ends = [error, output.last_line().unwrap_or(error)].map(|line| stable_words(line, WORDS_SHOWN));
-        quoted.any(|words| ends.iter().any(|end| words.iter().zip(end).all(|(one, other)| one == other)))
+        quoted.any(|words| {
+            ends.iter()
+                .any(|end| words.iter().zip(end).all(|(one, other)| one == other))
+        })
     });
     is_same_package && is_same_end
 }
@@ -286,7 +301,10 @@ impl FormerIds {
 }
 
 fn panic_source_file(id: &FailureId) -> Option<String> {
-    let site = id.cause().iter().find(|site| site.starts_with("in-") && site.ends_with("_rs"))?;
+    let site = id
+        .cause()
+        .iter()
+        .find(|site| site.starts_with("in-") && site.ends_with("_rs"))?;
     site.rsplit('-').next().map(str::to_owned)
 }
 

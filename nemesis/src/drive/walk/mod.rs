@@ -184,8 +184,7 @@ impl<'w, E: Env, T: Target> Walker<'w, '_, '_, E, T> {
             self.repertoire(),
         );
         let mut rounds = 0;
-        let mut outdated = self.driver.nemesis.target.nodes();
-        outdated.retain(|_| self.link.rules.upgrades);
+        let mut outdated = self.driver.outdated_nodes(self.link);
         // Each mix of versions gets a round, even if that takes longer than the time limit.
         while !self.is_over() || !outdated.is_empty() && !self.is_stopped() {
             let is_upgrading = self.upgrade_next(&mut plan, &mut outdated).await;

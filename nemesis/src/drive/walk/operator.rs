@@ -80,12 +80,19 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
             // A node that misses many writes gets a snapshot, which would replace its migrated data unseen.
             self.set_load(Load::Quiet);
             let upgrade = self.start(fault, vec![node]).await;
+            if upgrade.is_some() {
+                self.driver.rollout.note_upgrade(node);
+            }
             self.stop(upgrade).await;
             self.wait(START_WITHIN, |link| !link.store.is_starting()).await;
 
             self.set_load(Load::Mixed);
             self.await_new_member(node).await;
-            *self.link.upgraded() = Some(node);
+
+            // Each write of the walk adds a key to the next audit.
+            self.set_load(Load::Probes);
+            self.driver.order_audits(self.link);
+            self.driver.await_orders(self.link).await;
             self.audit(plan, false).await;
         }
         true

@@ -21,6 +21,7 @@ use tribunal_world_process::cluster::PowerLoss;
 use tribunal_world_simulation::Audited;
 
 use crate::checks::agreement::{Agreement, MinimalRepro};
+use crate::checks::coverage::upgrade::Rollout;
 use crate::checks::evidence::Snapshots;
 use crate::checks::follower_reads::FollowerReads;
 use crate::checks::load::{MachineLoad, format_percent};
@@ -73,6 +74,9 @@ pub struct Observations {
     pub interrupted: bool,
     /// True if the run ended before its time, for any reason: phases that it did not reach prove nothing.
     pub is_cut_short: bool,
+    /// True if an outage, a divergence or a stuck follower has ended the faults. The later phases go on.
+    pub has_violation_ended_faults: bool,
+    pub rollout: Rollout,
     /// The properties that a backend, a built-in client or the triggers have decided themselves.
     pub properties: Vec<Assessed>,
     pub output: NodeOutput,

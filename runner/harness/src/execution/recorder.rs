@@ -72,6 +72,7 @@ struct RecordingState {
     exited: BTreeSet<NodeId>,
     first_start: Option<Duration>,
     acknowledged_writes: u64,
+    written_keys: BTreeSet<String>,
     /// The clients that wait for the key of the next write, each with the node whose writes it ignores.
     write_listeners: Vec<(NodeId, oneshot::Sender<String>)>,
     invocation_count: u64,
@@ -261,6 +262,11 @@ impl Recorder {
         self.lock().acknowledged_writes
     }
 
+    /// Returns each key with an acknowledged write.
+    pub(crate) fn written_keys(&self) -> Vec<String> {
+        self.lock().written_keys.iter().cloned().collect()
+    }
+
     /// Returns the key of a write as soon as another node acknowledges it. Callers take turns.
     pub(crate) fn next_write_except_on(&self, node: NodeId) -> oneshot::Receiver<String> {
         let (sender, receiver) = oneshot::channel();
@@ -407,7 +413,11 @@ impl WorkloadRecorder for Recorder {
     }
 
     fn key_written(&self, node: NodeId, key: &str) {
-        let listeners = &mut self.lock().write_listeners;
+        let mut state = self.lock();
+        if !state.written_keys.contains(key) {
+            state.written_keys.insert(key.to_owned());
+        }
+        let listeners = &mut state.write_listeners;
 
         // Only one client gets each key. If several nodes missed the same write, the checker would call it lost.
         let is_waiting =

@@ -70,6 +70,9 @@ built_in! {
     LeaderChange: Coverage, "leader-change", "Leadership changed";
     MinorityFault: Coverage, "minority-fault", "A minority was faulty for long enough";
     QuorumProbes: Coverage, "quorum", "The quorum was probed";
+    Upgraded: Coverage, "upgraded", "Every node was upgraded";
+    Audited: Coverage, "audited", "Every key was read on each upgraded node";
+    WholeRun: Coverage, "whole-run", "The run reached its end";
     Triggers: Coverage, "triggers", "Triggers fired";
     CrashPoints: Coverage, "crash-points", "Crash points tried";
     Snapshots: Coverage, "snapshots", "Snapshots brought members up to date";

@@ -172,7 +172,9 @@ impl Agent {
             Order::SkewClocks(job, skew) => clocks(job, &|tree| tree.skew_clocks(skew)),
             Order::RestoreClocks(job) => clocks(job, &Tree::restore_clocks),
             Order::InspectClocks(job) => clocks(job, &|_| Ok(())),
-            Order::WriteNew(path, contents) => write_new(Path::new(&path), &contents).map(|()| Some(Reply::Done)),
+            Order::WriteFile(path, contents, replaces) => {
+                write_file(Path::new(&path), &contents, replaces).map(|()| Some(Reply::Done))
+            }
             Order::Upload(name, mode, bytes) => {
                 self.remote()?.upload(Path::new(&name), mode, &bytes)?;
                 Ok(Some(Reply::Done))
@@ -460,9 +462,14 @@ fn drain_pipe(pipe: &mut impl Read, output: &mut Vec<u8>, output_max: usize) -> 
     !read.is_empty()
 }
 
-/// Creates a file that belongs to the owner of its directory, unless it exists.
-fn write_new(path: &Path, contents: &[u8]) -> io::Result<()> {
-    let mut file = match File::create_new(path) {
+/// Creates a file that belongs to the owner of its directory. One that exists stays as it is, unless this `replaces` it.
+fn write_file(path: &Path, contents: &[u8], replaces: bool) -> io::Result<()> {
+    let created = if replaces {
+        File::create(path)
+    } else {
+        File::create_new(path)
+    };
+    let mut file = match created {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
         created => created?,
     };
@@ -470,7 +477,14 @@ fn write_new(path: &Path, contents: &[u8]) -> io::Result<()> {
         // Only root can give a file away, and only root runs nodes as other users.
         let _ = fchown(&file, Some(directory.uid()), Some(directory.gid()));
     }
-    file.write_all(contents)
+    file.write_all(contents)?;
+
+    // The disk may be volatile by now, and the next power failure must not bring the old contents back.
+    if let Some(directory) = path.parent().filter(|_| replaces) {
+        file.sync_all()?;
+        File::open(directory)?.sync_all()?;
+    }
+    Ok(())
 }
 
 /// Returns the status of a job from wait(2), if it has ended.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Changes, Job, Listener, ProcessState, Skew};
 
 /// The line that an agent prints before its first message.
-pub const GREETING: &str = concat!("tribunal agent ", env!("CARGO_PKG_VERSION"), " protocol 3\n");
+pub const GREETING: &str = concat!("tribunal agent ", env!("CARGO_PKG_VERSION"), " protocol 4\n");
 
 /// The time without a message after which an agent on another machine kills everything that it started, and exits.
 pub const LEASE: Duration = Duration::from_secs(4);
@@ -59,8 +59,9 @@ pub enum Order {
     RestoreClocks(Id),
     /// Changes no clock.
     InspectClocks(Id),
-    /// Creates a file with these contents, unless it exists. The reply is [`Reply::Done`].
-    WriteNew(OsString, Vec<u8>),
+    /// Creates a file with these contents. One that exists stays as it is, unless the flag is set. The reply is
+    /// [`Reply::Done`].
+    WriteFile(OsString, Vec<u8>, bool),
 
     /// Sets up an agent on another machine, to which alone the following orders apply. The reply is [`Reply::Opened`].
     Open(Setup),

@@ -28,7 +28,10 @@ impl RestartFaults {
                 return Err(fault_error("there is no other version to run"));
             }
             for &node in nodes {
-                supervisor.lock().node(node).is_upgraded = true;
+                let mut table = supervisor.lock();
+                let node = table.node(node);
+                node.has_old_files |= !node.is_upgraded;
+                node.is_upgraded = true;
             }
         }
         let mut proofs = Vec::new();

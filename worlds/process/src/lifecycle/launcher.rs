@@ -141,6 +141,9 @@ impl Launcher {
         let roles = self.layout.roles_of(file);
         let role = roles.role_of(node.id);
         let values = self.placeholder_values(file, node.id);
+        if node.has_old_files {
+            self.replace_changed_files(file, node.id, &values)?;
+        }
         self.write_files(file, node.id, &values)?;
         let has_no_data = matches!(node.lifecycle, Lifecycle::NotStarted | Lifecycle::Removed);
         // A node that has lost its data must not found a second cluster.
@@ -172,7 +175,27 @@ impl Launcher {
     pub(super) fn write_files(&self, file: &SystemFile, node: NodeId, values: &Values) -> Result<(), WorldError> {
         for (name, text) in &node_command(file, self.layout.roles_of(file).role_of(node))?.files {
             let path = self.layout.data_dir(node).join(name);
-            self.host(node).write_new(&path, values.fill(text).as_bytes())?;
+            self.host(node).write_file(&path, values.fill(text).as_bytes(), false)?;
+        }
+        Ok(())
+    }
+
+    /// Writes those files of a node in which the new version differs from the old one.
+    fn replace_changed_files(&self, new: &SystemFile, node: NodeId, values: &Values) -> Result<(), WorldError> {
+        let mut unchanged = BTreeSet::new();
+        if let Some(old) = self.layout.system_file() {
+            let values = self.placeholder_values(old, node);
+            for (name, text) in &node_command(old, self.layout.roles_of(old).role_of(node))?.files {
+                unchanged.insert((name, values.fill(text)));
+            }
+        }
+
+        for (name, text) in &node_command(new, self.layout.roles_of(new).role_of(node))?.files {
+            let contents = values.fill(text);
+            if !unchanged.contains(&(name, contents.clone())) {
+                let path = self.layout.data_dir(node).join(name);
+                self.host(node).write_file(&path, contents.as_bytes(), true)?;
+            }
         }
         Ok(())
     }
@@ -194,6 +217,10 @@ impl Launcher {
         }
         if let Some(workload) = self.workload.as_ref().filter(|_| file.compose.is_none()) {
             job = job.env(crate::support::embedded::WORKLOAD_VARIABLE, workload);
+        }
+        // Only a backtrace names the function of a panic. The second variable keeps each error from capturing one too.
+        if starts_node {
+            job = job.env("RUST_BACKTRACE", "1").env("RUST_LIB_BACKTRACE", "0");
         }
         if !role.env.is_empty() {
             let values = self.placeholder_values(file, node);

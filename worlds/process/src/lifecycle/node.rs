@@ -26,6 +26,8 @@ pub(crate) struct Node {
     pub(crate) is_leaving: bool,
     /// True if it runs the other version of the system from its next start on.
     pub(crate) is_upgraded: bool,
+    /// True from its upgrade until that start, which brings the `files` of the other version.
+    pub(crate) has_old_files: bool,
     /// Number of disk faults in effect because of which a correct node may exit.
     pub(crate) failing_disk_faults: u32,
     /// The damage to its files that has not been undone. A correct node may exit because of it.

@@ -369,6 +369,7 @@ impl Supervisor {
             .log(|| tracing::info!(node = %id, %incarnation, pid, "node started"));
         self.network.set_process(id, program.root());
         node.incarnation = incarnation;
+        node.has_old_files = false;
         node.lifecycle = Lifecycle::Up(NodeProcess::new(program));
         if incarnation > Incarnation(0) {
             table.restarted = Some(id);

@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod tests;
+pub mod upgrade;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +15,7 @@ use tribunal_history::text::listed;
 use tribunal_history::{FaultKind, Outcome, Schedule, Select, Step};
 
 use super::activity::ClientActivity;
-use super::observations::{FollowerProbeResult, Observations};
+use super::observations::Observations;
 use crate::config::capabilities::{DiskModel, Leadership};
 use crate::config::spec::{FaultRequest, OptionalFeature, RunSpec};
 use crate::support::counted;
@@ -75,7 +76,23 @@ impl RunCoverage<'_> {
             .into_iter()
             .flatten(),
         );
+        if self.spec.cluster.upgrade_to.is_some() {
+            let seen = self.seen;
+            properties.extend(seen.rollout.properties(self.faults, seen.final_reads.as_deref()));
+        }
+        properties.push(self.whole_run_property());
         properties
+    }
+
+    /// Among other runs, the failure that has ended this one may be known. It must not hide what the rest would have found.
+    fn whole_run_property(&self) -> Assessed {
+        let assessment = Assessment::pass_if_observed(
+            u64::from(!self.have_faults_ended_early()),
+            |_| "nothing ended it early".to_owned(),
+            "the remaining faults and operations were not tested",
+        );
+        let remedy = "fix that failure, or add runs that avoid it";
+        BuiltInProperty::WholeRun.property(assessment.with_remedy(remedy).fail_if_untested())
     }
 
     /// Returns what follows the operations in the headline of a pass: the faults, the leader changes if any were seen,
@@ -112,12 +129,14 @@ impl RunCoverage<'_> {
                 format!("; {} saw no successful operation{hint}", counted(count, "fault"))
             }
         };
-        let was_probed = properties
-            .iter()
-            .any(|one| BuiltInProperty::QuorumProbes.matches(one) && one.verdict() == Outcome::Pass);
-        let quorum = if was_probed { "; writes waited for a quorum" } else { "" };
+        let if_held = |built_in: BuiltInProperty, words| {
+            let holds = |one: &Assessed| built_in.matches(one) && one.verdict() == Outcome::Pass;
+            if properties.iter().any(holds) { words } else { "" }
+        };
+        let quorum = if_held(BuiltInProperty::QuorumProbes, "; writes waited for a quorum");
+        let upgrade = if_held(BuiltInProperty::Upgraded, "; every node was upgraded");
         format!(
-            "under {}{changes}{quorum}{silent}{untested}",
+            "under {}{changes}{upgrade}{quorum}{silent}{untested}",
             counted(effective, "fault")
         )
     }
@@ -237,7 +256,7 @@ impl RunCoverage<'_> {
     }
 
     fn have_faults_ended_early(&self) -> bool {
-        self.is_cut_short || matches!(self.seen.followers, Some(FollowerProbeResult::FailedInWalk { .. }))
+        self.is_cut_short || self.seen.has_violation_ended_faults
     }
 
     fn leader_change_count(&self) -> usize {

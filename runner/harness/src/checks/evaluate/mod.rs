@@ -30,7 +30,7 @@ use crate::verdict::Assessed;
 use crate::verdict::outcome::decide;
 use crate::verdict::sort_causes_first;
 use crate::verdict::untested::{CoverageGap, allow_coverage_gaps};
-use crate::verdict::{Assessment, Excuse, caveat_property};
+use crate::verdict::{Assessment, BuiltInProperty, Excuse, caveat_property};
 
 /// Everything that a test has observed, with what the system promises and what the user has asked for.
 pub struct ObservedTest<'a> {
@@ -149,8 +149,12 @@ impl ObservedTest<'_> {
 
         // A run that ended early is expected to lack coverage. If that lack decides the outcome, it must remain a
         // failure, or the run could pass.
-        if (seen.is_cut_short || !seen.started) && verdict != RunOutcome::InsufficientCoverage {
-            missing_coverage(properties).for_each(|gap| gap.excuse(Excuse::EndedEarly));
+        if verdict != RunOutcome::InsufficientCoverage {
+            let is_expected =
+                |gap: &&mut Assessed| seen.is_cut_short || !seen.started || BuiltInProperty::WholeRun.matches(&**gap);
+            missing_coverage(properties)
+                .filter(is_expected)
+                .for_each(|gap| gap.excuse(Excuse::EndedEarly));
         }
     }
 }

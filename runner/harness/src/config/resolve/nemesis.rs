@@ -65,7 +65,6 @@ pub(super) fn resolve(spec: &mut RunSpec, request: &RunRequest<'_>, capabilities
         let written = config.nemesis.as_ref().filter(|written| written.trim() != "all");
         let names = written.iter().flat_map(|_| list.split(',').map(str::trim));
         let names = names.chain(request.selection.faults.iter().map(String::as_str));
-        let names = names.chain(config.upgrade_to.as_ref().map(|_| FaultKind::Upgrade.name()));
         let mut possible = possible.clone();
         possible.extend(config.upgrade_to.as_ref().map(|_| FaultKind::Upgrade));
         spec.requested.faults = fault_requests(names, &possible);

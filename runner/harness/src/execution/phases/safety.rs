@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use tribunal_env::{Clock as _, Env as _};
 use tribunal_history::{Phase, Schedule};
-use tribunal_nemesis::Nemesis;
 use tribunal_nemesis::drive::{NemesisResult, drive};
 use tribunal_nemesis::walk::{WalkLink, WalkResult};
+use tribunal_nemesis::{Nemesis, Target as _};
 use tribunal_world::World;
 
 use super::{PhaseRunner, RunNemesis, RunWorker, UsedKeys, join_tasks};
+use crate::checks::coverage::upgrade::Rollout;
 use crate::checks::follower_reads::FollowerReads;
 use crate::checks::observations::Observations;
 use crate::config::capabilities::ReplicaComparison;
@@ -109,6 +110,12 @@ impl<W: World> PhaseRunner<'_, W> {
             set: walk.set,
         };
         seen.holdings = walk.divergence;
+        seen.has_violation_ended_faults = link.has_found_violation();
+        seen.rollout = Rollout {
+            nodes: nemesis.target.nodes(),
+            serving: self.world.nodes(),
+            audits: walk.upgrade_audits,
+        };
         seen.harness_errors.extend(walk.lost_task.map(|lost| lost.to_string()));
         if let Some(comparison) = comparison {
             seen.agreement = join_tasks(vec![comparison], seen).await.pop();

@@ -60,8 +60,18 @@ impl Cause {
         parts.extend((!hidden.is_empty()).then(|| format!("x{:04x}", digest(hidden))));
         parts.extend(output.site().map(|site| format!("in-{}", name_of_site(site))));
         if let Some(place) = output.place() {
-            parts.extend(place.package.as_deref().map(|name| format!("of-{}", name_of_path(name))));
-            parts.extend(place.function.as_deref().map(|name| format!("fn-{}", name_of_path(name))));
+            parts.extend(
+                place
+                    .package
+                    .as_deref()
+                    .map(|name| format!("of-{}", name_of_path(name))),
+            );
+            parts.extend(
+                place
+                    .function
+                    .as_deref()
+                    .map(|name| format!("fn-{}", name_of_path(name))),
+            );
             parts.extend(place.column.map(|column| format!("column-{column}")));
         }
         let later = output.later_error().map(|error| stable_words(error, WORDS_MAX));

@@ -93,8 +93,14 @@ fn crashes_of_one_bug_have_one_cause() {
             "12:M 01 Jan 2027 # Unrecoverable error: short file\nkeys: 0\nexpired: 0".to_owned(),
             "980:M 02 Feb 2027 # Unrecoverable error: short file\nkeys: 5".to_owned(),
         ),
-        (rust("main", "wal/src/lib.rs:41:18", unwrap), rust("main", "wal/src/lib.rs:57:18", unwrap)),
-        (with_backtrace("src/raft.rs:41:18", "vote"), with_backtrace("src/raft.rs:57:22", "vote::{{closure}}")),
+        (
+            rust("main", "wal/src/lib.rs:41:18", unwrap),
+            rust("main", "wal/src/lib.rs:57:18", unwrap),
+        ),
+        (
+            with_backtrace("src/raft.rs:41:18", "vote"),
+            with_backtrace("src/raft.rs:57:22", "vote::{{closure}}"),
+        ),
         (after_exception(40, "FATAL bad index"), "FATAL bad index".to_owned()),
         (after_exception(0, ""), after_exception(2, "Exiting with code 1")),
         ("voted for n2 in term 1".to_owned(), String::new()),
@@ -125,11 +131,26 @@ fn crashes_of_different_bugs_have_different_causes() {
             rust("main", "src/wal/mod.rs:10:5", unwrap),
             rust("main", "src/raft/mod.rs:10:5", unwrap),
         ),
-        (rust("main", "wal/src/lib.rs:10:5", unwrap), rust("main", "raft/src/lib.rs:10:5", unwrap)),
-        (rust("main", "src/raft.rs:41:18", unwrap), rust("main", "src/raft.rs:907:33", unwrap)),
-        (with_backtrace("src/raft.rs:41:18", "vote"), with_backtrace("src/raft.rs:907:18", "commit")),
-        (after_exception(40, "FATAL bad index"), after_exception(40, "FATAL short read")),
-        (after_exception(0, "FATAL bad index"), after_exception(0, "FATAL short read")),
+        (
+            rust("main", "wal/src/lib.rs:10:5", unwrap),
+            rust("main", "raft/src/lib.rs:10:5", unwrap),
+        ),
+        (
+            rust("main", "src/raft.rs:41:18", unwrap),
+            rust("main", "src/raft.rs:907:33", unwrap),
+        ),
+        (
+            with_backtrace("src/raft.rs:41:18", "vote"),
+            with_backtrace("src/raft.rs:907:18", "commit"),
+        ),
+        (
+            after_exception(40, "FATAL bad index"),
+            after_exception(40, "FATAL short read"),
+        ),
+        (
+            after_exception(0, "FATAL bad index"),
+            after_exception(0, "FATAL short read"),
+        ),
         (
             rust("raft", "src/a.rs:1:1", "bad index") + "FATAL the core has stopped",
             rust("raft", "src/a.rs:1:1", "short read") + "FATAL the core has stopped",

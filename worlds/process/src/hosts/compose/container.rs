@@ -124,7 +124,7 @@ impl Host for Container {
         })
     }
 
-    fn write_new(&self, path: &Path, _: &[u8]) -> Result<(), WorldError> {
+    fn write_file(&self, path: &Path, _: &[u8], _: bool) -> Result<(), WorldError> {
         Err(WorldError::file_error_mapper("write", path)(
             io::ErrorKind::Unsupported.into(),
         ))

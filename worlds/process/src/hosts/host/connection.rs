@@ -193,8 +193,8 @@ impl Connection {
         }
     }
 
-    pub(crate) fn write_new(&self, path: &Path, contents: &[u8]) -> Result<(), WorldError> {
-        match self.call_blocking(Order::WriteNew(path.into(), contents.to_vec())) {
+    pub(crate) fn write_file(&self, path: &Path, contents: &[u8], replaces: bool) -> Result<(), WorldError> {
+        match self.call_blocking(Order::WriteFile(path.into(), contents.to_vec(), replaces)) {
             Some(Reply::Done) => Ok(()),
             other => Err(WorldError::file_error_mapper("write", path)(io::Error::other(
                 describe_unexpected_reply(other),

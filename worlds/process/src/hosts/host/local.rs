@@ -173,8 +173,8 @@ impl Host for LocalHost {
         Box::pin(async move { self.connection()?.run_command(job, limits).await })
     }
 
-    fn write_new(&self, path: &Path, contents: &[u8]) -> Result<(), WorldError> {
-        self.connection()?.write_new(path, contents)
+    fn write_file(&self, path: &Path, contents: &[u8], replaces: bool) -> Result<(), WorldError> {
+        self.connection()?.write_file(path, contents, replaces)
     }
 
     fn shared_network(&self) -> Option<Arc<dyn SharedNetwork>> {

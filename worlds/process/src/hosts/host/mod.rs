@@ -65,8 +65,8 @@ pub(crate) trait Host: fmt::Debug + Send + Sync {
     /// is up. Its standard error is appended to the job's log. Dropping the future kills the command.
     fn run(&self, job: Job, limits: CommandLimits) -> BoxFuture<'_, Result<CommandOutput, WorldError>>;
 
-    /// Creates a file, unless it exists.
-    fn write_new(&self, path: &Path, contents: &[u8]) -> Result<(), WorldError>;
+    /// Creates a file. One that exists stays as it is, unless this `replaces` it, which is durable at once.
+    fn write_file(&self, path: &Path, contents: &[u8], replaces: bool) -> Result<(), WorldError>;
 
     /// Returns what a fault would need that this host does not have; none if the fault is possible.
     fn lacks(&self, fault: FaultKind) -> Option<String>;

@@ -272,8 +272,10 @@ impl Host for RemoteHost {
         })
     }
 
-    fn write_new(&self, path: &Path, contents: &[u8]) -> Result<(), WorldError> {
-        self.session.connection.write_new(&self.locate(path), contents)
+    fn write_file(&self, path: &Path, contents: &[u8], replaces: bool) -> Result<(), WorldError> {
+        self.session
+            .connection
+            .write_file(&self.locate(path), contents, replaces)
     }
 
     fn locate(&self, path: &Path) -> PathBuf {

@@ -169,14 +169,6 @@ impl FreshKeys {
         *audited = self.to_audit.len().saturating_sub(AUDITED_AGAIN).min(*audited);
     }
 
-    /// Returns each key with an acknowledged write, the newest first.
-    pub(crate) fn written(&self) -> Vec<Key> {
-        BTreeSet::from_iter(self.acknowledged.iter().copied())
-            .into_iter()
-            .rev()
-            .collect()
-    }
-
     /// Returns the names of a sample from the whole walk, and those of all other keys.
     pub(crate) fn sample_and_rest(&self) -> (BTreeSet<String>, Vec<String>) {
         let stride = self.acknowledged.len().div_ceil(SAMPLE_MAX).max(1);

@@ -7,24 +7,28 @@ mod final_reads;
 mod keys;
 mod pool;
 mod set;
+mod upgrade_audit;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_env::{AsyncRuntime as _, Env, Purpose, Stream};
 use tribunal_history::{FaultKind, NodeId};
-use tribunal_nemesis::Target as _;
 use tribunal_nemesis::walk::{Load, Order, WalkLink, WalkResult, WalkRules};
+use tribunal_nemesis::{Target as _, Waited};
 use tribunal_world::{TaskLost, World};
 
 use self::keys::FreshKeys;
 use self::pool::{Change, ClientPool, Finished, Request, RequestKind};
 use self::set::SetClients;
 use super::{POLL_INTERVAL, PhaseRunner};
+use crate::checks::coverage::upgrade::Audit;
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::capabilities::{DiskModel, Leadership};
 use crate::config::settings::values::FaultTiming;
@@ -35,9 +39,6 @@ use tribunal_nemesis::walk::plan::Move;
 
 /// Interval between two checks for orders during a walk.
 const TICK: Duration = Duration::from_millis(2);
-
-/// The longest time for reading all keys on an upgraded node.
-const FULL_AUDIT_WITHIN: Duration = Duration::from_secs(10);
 
 /// The rate of the walk's requests, as a share of the run's, and the same in a rush.
 const RATE_SHARE: f64 = 0.6;
@@ -58,6 +59,7 @@ pub(super) struct WalkRemains {
     pub sampled_keys: BTreeSet<String>,
     pub other_keys: Vec<String>,
     pub divergence: Option<NodeDumps>,
+    pub upgrade_audits: BTreeMap<NodeId, Audit>,
     pub lost_task: Option<TaskLost>,
     /// The history of the set, if there was one.
     pub set: Option<Recorder>,
@@ -80,6 +82,8 @@ impl<W: World> PhaseRunner<'_, W> {
         let has_clients = spec.walk_request_limits().total() > 0;
         rules.failover_bound = (promises_failover && has_clients).then(|| spec.failover_bound());
 
+        rules.recovery_bound = spec.checks.liveness_bound;
+        rules.has_own_times = self.has_own_times();
         rules.can_compare = self.can_compare_under_faults();
         rules.compares_after_restarts = self.compares_after_restarts();
         rules.can_await_followers =
@@ -95,7 +99,7 @@ impl<W: World> PhaseRunner<'_, W> {
 
     /// Returns true if the nemesis gives orders to the clients.
     pub(super) fn gives_orders(&self) -> bool {
-        self.spec.has_walk() || self.compares_after_restarts()
+        self.spec.has_walk() || self.compares_after_restarts() || self.spec.cluster.upgrade_to.is_some()
     }
 
     /// A store without a leader may repair a replica only when it is read. A pause of the load would count as an outage.
@@ -106,13 +110,16 @@ impl<W: World> PhaseRunner<'_, W> {
         system.can_dump_replicas() && has_leader && self.spec.config.max_outage.is_none()
     }
 
-    /// A comparison delays the schedule, which triggers, sequences and fixed timing do not allow.
     fn compares_after_restarts(&self) -> bool {
+        self.can_compare_under_faults() && self.spec.cluster.nodes > 1 && !self.has_own_times()
+    }
+
+    /// A comparison or an audit delays the schedule, which triggers, sequences and fixed timing do not allow.
+    fn has_own_times(&self) -> bool {
         let nemesis = &self.spec.nemesis;
-        let has_own_times = !nemesis.triggers.is_empty()
+        !nemesis.triggers.is_empty()
             || nemesis.sequence.is_some()
-            || self.spec.config.fault_timing == Some(FaultTiming::Fixed);
-        self.can_compare_under_faults() && self.spec.cluster.nodes > 1 && !has_own_times
+            || self.spec.config.fault_timing == Some(FaultTiming::Fixed)
     }
 
     pub(super) fn moves_in_history_time(&self, walk: &WalkResult) -> Vec<(u64, Move)> {
@@ -156,10 +163,11 @@ impl<W: World> PhaseRunner<'_, W> {
             next_request: Duration::ZERO,
             throughput: Throughput::default(),
             divergence: None,
+            upgrade_audits: BTreeMap::new(),
         };
         while !is_over.load(Ordering::SeqCst) || clients.has_open_requests() && !self.is_stopped() {
             while let Some(order) = link.current_order() {
-                clients.obey(order, link).await;
+                clients.obey(order).await;
                 is_quiet.store(clients.pauses_ordinary_clients(), Ordering::Relaxed);
                 link.result().has_diverged = clients.divergence.is_some();
                 link.result().has_stuck_follower = self.recorder.with_statuses(|log| log.stuck.is_some());
@@ -179,6 +187,7 @@ impl<W: World> PhaseRunner<'_, W> {
             sampled_keys,
             other_keys,
             divergence: clients.divergence,
+            upgrade_audits: clients.upgrade_audits,
             lost_task: clients
                 .pool
                 .lost_task
@@ -202,6 +211,7 @@ struct WalkClients<'a, W: World> {
     next_request: Duration,
     throughput: Throughput,
     divergence: Option<NodeDumps>,
+    upgrade_audits: BTreeMap<NodeId, Audit>,
 }
 
 /// The most operations that have succeeded in a second. More requests could leave a slow store a backlog that outlasts
@@ -214,7 +224,7 @@ struct Throughput {
 }
 
 impl<W: World> WalkClients<'_, W> {
-    async fn obey(&mut self, order: Order, link: &WalkLink<'_>) {
+    async fn obey(&mut self, order: Order) {
         match order {
             Order::Load {
                 load,
@@ -241,18 +251,13 @@ impl<W: World> WalkClients<'_, W> {
                 }
             }
             Order::AwaitRestart(node) => {
-                let until = self.now() + self.failover;
-                while self.now() < until && self.pool.is_restarting(node).await {
-                    self.tick().await;
-                }
+                // This only paces the walk. The liveness phase judges a node that does not come back.
+                let has_started = async |clients: &mut Self| !clients.pool.is_restarting(node).await;
+                let _ = self.tick_until(self.failover, has_started).await;
                 self.keys.audit_again(Some(node));
             }
-            Order::Audit(leader) => {
-                if let Some(node) = link.take_upgraded_node() {
-                    self.read_all_keys(node).await;
-                }
-                self.audit(leader).await;
-            }
+            Order::Audit(leader) => self.audit(leader).await,
+            Order::AuditUpgrade(node) => self.audit_upgrade(node).await,
             Order::Compare => self.compare_replicas().await,
             Order::AwaitFollowers => self.await_followers().await,
             _ => self.load = None,
@@ -396,39 +401,31 @@ impl<W: World> WalkClients<'_, W> {
             set.read_if_grown(node);
         }
 
-        let kind = RequestKind::Read;
-        let until = self.now() + self.failover * 2;
-        while self.now() < until && !self.run.has_workload_ended() {
-            while let Some(key) = self.keys.next_unaudited(leader)
-                && self.pool.send(Request::new(node, kind, key), self.short_timeout())
+        // The final reads cover the keys that are left, and have a gap for those that they cannot read.
+        let has_read_all = async |clients: &mut Self| {
+            while let Some(key) = clients.keys.next_unaudited(leader)
+                && clients
+                    .pool
+                    .send(Request::new(node, RequestKind::Read, key), clients.short_timeout())
             {
-                self.keys.mark_audited(leader);
+                clients.keys.mark_audited(leader);
             }
-            if self.pool.open_reads(node) == 0 {
-                return;
-            }
-            self.tick().await;
-        }
+            clients.pool.open_reads(node) == 0
+        };
+        let _ = self.tick_until(self.failover * 2, has_read_all).await;
     }
 
-    /// A migration can damage any key, however old, and a store may answer from the data of the node that is asked.
-    async fn read_all_keys(&mut self, node: NodeId) {
-        let mut keys = self.keys.written();
-        let timeout = self.run.spec.config.op_timeout();
-        let until = self.now() + FULL_AUDIT_WITHIN;
-        while self.now() < until && self.pool.may_read(node) && !self.run.has_workload_ended() {
-            while let Some(&key) = keys.last()
-                && self.pool.send(Request::new(node, RequestKind::Read, key), timeout)
-            {
-                keys.pop();
-            }
-            if keys.is_empty() && self.pool.open_reads(node) == 0 {
-                return;
-            }
+    async fn audit_upgrade(&mut self, node: NodeId) {
+        let run = self.run;
+        let mut audit = Box::pin(run.audit_upgrade(node));
+        let audit = loop {
             // Without writes, this time could count as an outage.
             self.send_due_requests();
-            self.tick().await;
-        }
+            if let Either::Left((audit, _)) = select(audit.as_mut(), pin!(self.tick())).await {
+                break audit;
+            }
+        };
+        self.upgrade_audits.extend(audit.map(|audit| (node, audit)));
     }
 
     async fn await_followers(&mut self) {
@@ -456,9 +453,26 @@ impl<W: World> WalkClients<'_, W> {
         self.divergence = diverged.map(|dumps| dumps.compared_from(began_ns));
     }
 
+    /// Takes in the requests that end, until `is_done` holds.
+    async fn tick_until(&mut self, bound: Duration, mut is_done: impl AsyncFnMut(&mut Self) -> bool) -> Waited {
+        let run = self.run;
+        let mut has_slept = false;
+        let attempt = async || {
+            if std::mem::replace(&mut has_slept, true) {
+                self.take_finished();
+            }
+            is_done(self).await.then_some(()).ok_or(())
+        };
+        run.workload_watch().every(TICK).retry(bound, attempt).await
+    }
+
     /// Lets some time pass, and takes in the requests that have ended.
     async fn tick(&mut self) {
         <W::Env as Env>::Runtime::sleep(if self.load.is_some() { TICK } else { POLL_INTERVAL }).await;
+        self.take_finished();
+    }
+
+    fn take_finished(&mut self) {
         if let Some(set) = &mut self.set {
             set.take_finished();
         }
