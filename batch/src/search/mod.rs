@@ -97,7 +97,7 @@ impl Search {
             .iter()
             .any(|one| matches!(one.faults, FaultChoice::CrashTest));
         ensure!(
-            has_crash_tests || config.crash_test || config.filesystem.is_none() && !config.torn_sectors,
+            has_crash_tests || config.filesystem.is_none() && !config.torn_sectors,
             "--filesystem and --torn-sectors apply to crash tests, which this system or these flags rule out; leave them out"
         );
 

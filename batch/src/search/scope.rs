@@ -49,9 +49,13 @@ impl Scope {
             !given.partial_partitions,
             "set search.tolerates.partial_partitions = true, or use `tribunal run --partial-partitions`"
         );
+        ensure!(
+            !given.crash_test,
+            "a search chooses its own crash tests; to run only a crash test, use `tribunal crash-test`"
+        );
         let base = RunConfig {
-            filesystem: given.filesystem.clone().filter(|_| given.crash_test),
-            torn_sectors: given.torn_sectors && given.crash_test,
+            filesystem: None,
+            torn_sectors: false,
             ..given.clone()
         };
 
@@ -241,4 +245,19 @@ pub(super) fn single_run_config(base: &RunConfig) -> RunConfig {
 pub(super) fn time_needed(test: &anyhow::Result<Test>) -> Option<Duration> {
     let error: &SequenceTooLong = test.as_ref().err()?.downcast_ref()?;
     Some(error.needed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn search_for_only_crash_tests_names_the_command_for_them() {
+        let given = RunConfig {
+            crash_test: true,
+            ..RunConfig::default()
+        };
+        let error = Scope::new(&given).err().expect("an error");
+        assert!(error.to_string().contains("use `tribunal crash-test`"), "{error}");
+    }
 }
