@@ -3,13 +3,14 @@
 //! The histories are small and drawn from fixed seeds: some results are wrong, values repeat, operations fail or stay
 //! indeterminate, compares fail, and keys are absent.
 
+use crate::many::Many;
 use crate::support::SmallHistoryShape;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 use tribunal_checker::Options;
 use tribunal_checker::linearizability::{Answer, Entry, Partition, Search, Wgl, brute, by_key, verify};
-use tribunal_checker::spec::{Many, Recorded, Register, Spec};
+use tribunal_checker::spec::{Recorded, Register, Spec};
 use tribunal_checker::{self, check};
 use tribunal_history::operation::pair;
 use tribunal_history::{Ending, Event, Operation, Outcome};

@@ -12,6 +12,8 @@ mod formats;
 mod hierarchy;
 mod imported_histories;
 mod layers;
+#[path = "support/many.rs"]
+mod many;
 mod minimise;
 mod published_histories;
 mod queues;

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use crate::many::Many;
 use crate::support::History;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tribunal_checker::linearizability::{Answer, Entry, Search, Wgl, brute, by_key, verify};
 use tribunal_checker::minimise::minimise;
 use tribunal_checker::spec::{
-    CasRegister, Counter, FifoQueue, Kv, Many, MultiRegister, Mutex, Register, Set, Spec, UniqueIds, UnorderedQueue,
+    CasRegister, Counter, FifoQueue, Kv, MultiRegister, Mutex, Register, Set, Spec, UniqueIds, UnorderedQueue,
     cas_register, counter, fifo_queue, kv, multi_register, mutex, register, set, unique_ids, unordered_queue,
 };
 use tribunal_checker::{Options, check, specifications};

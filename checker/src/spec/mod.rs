@@ -5,7 +5,7 @@
 //! [`Recorded`] and can be selected by name; see [`register`].
 //!
 //! Where operations name a key, the object is the one under that key: linearizability is local (Herlihy and Wing 1990,
-//! theorem 1), so each key is checked separately. [`Many`] combines the objects of all keys again for tools without keys.
+//! theorem 1), so each key is checked separately.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -21,7 +21,6 @@ pub mod etcd_kv;
 pub(crate) mod fields;
 pub mod fifo_queue;
 pub mod kv;
-mod many;
 pub mod multi_register;
 pub mod mutex;
 pub(crate) mod named_mutex;
@@ -42,7 +41,6 @@ pub use etcd_kv::EtcdKv;
 pub use fields::Fields;
 pub use fifo_queue::FifoQueue;
 pub use kv::Kv;
-pub use many::Many;
 pub use multi_register::MultiRegister;
 pub use mutex::Mutex;
 pub use reentrant_mutex::ReentrantMutex;
@@ -316,7 +314,7 @@ pub trait Recorded: Spec {
         Some(self.answer_as_told(op, recorded))
     }
 
-    /// Describes the operation for people, such as `read k2 → 17`.
+    /// Describes the operation for people, such as `read k2 → 17`. It names the key, if there is one.
     fn label(operation: &Operation) -> String {
         fields::describe_with_result(operation)
     }

@@ -5,13 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_checker::spec::Spec;
 use tribunal_history::Value;
-
-use super::Spec;
 
 /// One `S` per key. Operations without a key share one object.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Many<S>(BTreeMap<Option<String>, S>);
+pub(crate) struct Many<S>(BTreeMap<Option<String>, S>);
 
 impl<S> Default for Many<S> {
     fn default() -> Self {
