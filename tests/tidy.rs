@@ -487,9 +487,9 @@ fn only_the_verdict_layer_creates_a_pass() {
     assert!(!creates_a_pass("RunOutcome::Pass => 0,") && !creates_a_pass("if verdict == Outcome::Pass {"));
 }
 
-/// Returns true if some code looks into a sentence that Tribunal has written.
+/// Returns true if some code looks into a sentence of a stored record. Those are strings, unlike a `Text` or a `Note`.
 fn reads_a_sentence(code: &str) -> bool {
-    let texts = ".detail .sentence .headline .context .why .label .note())";
+    let texts = ".detail .sentence .headline .label";
     let methods = "contains( starts_with( ends_with( split rsplit strip_ find( rfind( replace lines( matches( trim_start_matches( parse";
     let mut places = texts.split(' ').flat_map(|text| code.split(text).skip(1));
     places.any(|rest| {

@@ -109,7 +109,8 @@ impl HistoryCheck<'_> {
         }
         history.origin.annotate_findings(&mut decision.verdict);
         if decision.verdict.outcome == Outcome::Fail {
-            self.monitor.notify(CheckEvent::Violated(&decision.verdict.detail));
+            self.monitor
+                .notify(CheckEvent::Violated(decision.verdict.detail.as_str()));
         }
 
         if self.checks_watches_too(history) {

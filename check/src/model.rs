@@ -60,8 +60,8 @@ impl HistoryCheck<'_> {
                 .iter()
                 .find(|one| one.is_about_values() && one.guess() == "output")
         {
-            let reason = format!("Taking it for the output failed: {}", decision.verdict.detail);
-            return Err(self.ask_for_mapping(read, ambiguity, reason.trim_end().trim_end_matches('.')));
+            let reason = format!("Taking it for the output failed ({})", decision.verdict.detail);
+            return Err(self.ask_for_mapping(read, ambiguity, &reason));
         }
         HistoryCheck::new(self.input, &request, self.monitor).compare_readings(&history, &mut decision)?;
         if decision.verdict.outcome == Outcome::Pass && has_ties(&decision.events) {

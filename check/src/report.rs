@@ -133,7 +133,7 @@ pub fn unfinished_report(history: &Path, reason: &str, violation: Option<&str>, 
         disk: None,
     };
     let assessment = match violation {
-        Some(violation) => Assessment::violated(format!("{}. After that, {reason}", violation.trim_end_matches('.'))),
+        Some(violation) => Assessment::violated(format!("{reason}; before that, it found a violation: {violation}")),
         None => Assessment::undecided(reason),
     };
     let property =

@@ -163,7 +163,8 @@ impl HistoryCheck<'_> {
             return Ok(Some(ReadHistory::Decided(decision)));
         };
         if !self.has_other_readings(history) {
-            self.monitor.notify(CheckEvent::Violated(&finding.full_sentence()));
+            self.monitor
+                .notify(CheckEvent::Violated(finding.full_sentence().as_str()));
         }
         Ok(Some(ReadHistory::Violated(decision)))
     }

@@ -224,9 +224,9 @@ fn collect_findings(wrong: StoreDefect) -> Vec<Finding> {
             assert!(finding.minimised.proved_again, "{at}");
             assert!(finding.operations.len() <= 6, "{at}");
             let key = finding.key.as_deref().expect("registers have keys");
-            assert!(finding.sentence.contains(&format!("{key} ")), "{at}");
+            assert!(finding.sentence.as_str().contains(&format!("{key} ")), "{at}");
             for named in ["lient ", " on n", " s"] {
-                assert!(finding.sentence.contains(named), "no {named:?}: {at}");
+                assert!(finding.sentence.as_str().contains(named), "no {named:?}: {at}");
             }
         }
         found.extend(verdict.findings);
@@ -245,7 +245,7 @@ fn write_missing_after_killing_all_nodes_is_lost_write() {
     let lost = count(&found, AnomalyClass::LostWrite);
     assert!(lost * 10 > found.len() * 7, "{lost} of {}", found.len());
     for finding in &found {
-        assert!(finding.context.contains("kill n1 n2 n3"), "{finding:#?}");
+        assert!(finding.context.as_str().contains("kill n1 n2 n3"), "{finding:#?}");
     }
 }
 
@@ -256,7 +256,7 @@ fn reports_write_acknowledged_by_deposed_leader() {
     assert!(count(&found, AnomalyClass::LostWrite) > 0, "{}", found.len());
     assert!(count(&found, AnomalyClass::StaleRead) > 0, "{}", found.len());
     for finding in &found {
-        assert!(finding.context.contains("isolate n1"), "{finding:#?}");
+        assert!(finding.context.as_str().contains("isolate n1"), "{finding:#?}");
     }
 }
 
@@ -265,7 +265,7 @@ fn read_from_outdated_replica_is_stale_read() {
     let found = collect_findings(StoreDefect::StaleReads);
     assert_eq!(count(&found, AnomalyClass::StaleRead), found.len());
     for finding in &found {
-        assert!(finding.context.contains("isolate n1"), "{finding:#?}");
+        assert!(finding.context.as_str().contains("isolate n1"), "{finding:#?}");
     }
 }
 
@@ -364,6 +364,7 @@ fn alternating_values_are_stale_read() {
     assert!(
         finding
             .sentence
+            .as_str()
             .starts_with("Clients saw the values 1 and 2 of a in opposite orders."),
         "{}",
         finding.sentence
@@ -380,7 +381,7 @@ fn cas_failing_on_its_own_value_is_duplicate_execution() {
     let finding = &verdict.findings[0];
     assert_eq!(finding.class, AnomalyClass::ExecutedTwice, "{}", finding.sentence);
     assert!(
-        finding.sentence.contains("the operation ran twice"),
+        finding.sentence.as_str().contains("the operation ran twice"),
         "{}",
         finding.sentence
     );

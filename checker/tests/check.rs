@@ -152,7 +152,7 @@ fn a_write_that_is_never_seen_again_is_lost() {
     let finding = only_finding(&history);
     assert_eq!(finding.class, AnomalyClass::LostWrite);
     assert!(
-        finding.sentence.contains("The value 2 was never seen again"),
+        finding.sentence.as_str().contains("The value 2 was never seen again"),
         "{}",
         finding.sentence
     );
@@ -182,6 +182,7 @@ fn read_of_unwritten_value_is_phantom() {
     assert!(
         finding
             .sentence
+            .as_str()
             .contains("client 0 on n1 was the first to do so, at 0.004 s"),
         "{}",
         finding.sentence
@@ -196,7 +197,7 @@ fn finding_names_unwritten_value_that_cas_expected() {
     history.invoke(0, "cas", cas).info(0);
     history.invoke(1, "read", Value::Null).ok(1, "10".into());
     let verdict = check("cas-register", &history.events, &Options::default()).expect("operations of a register");
-    let sentence = &verdict.findings[0].sentence;
+    let sentence = verdict.findings[0].sentence.as_str();
     let said = "which can only derive from \"1\", but no client ever tried to write \"1\"";
     assert!(sentence.contains(said), "{sentence}");
 }
@@ -261,8 +262,12 @@ fn exhausted_budget_is_unknown_and_names_limit() {
     };
     let verdict = check("register", &hard_history().events, &options).expect("a history of registers");
     assert_eq!(verdict.outcome, Outcome::Unknown);
-    assert!(verdict.detail.contains("a is undecided"), "{}", verdict.detail);
-    assert!(verdict.detail.contains("raise --check-steps"), "{}", verdict.detail);
+    assert!(verdict.detail.as_str().contains("a is undecided"), "{}", verdict.detail);
+    assert!(
+        verdict.detail.as_str().contains("raise --check-steps"),
+        "{}",
+        verdict.detail
+    );
 }
 
 fn check_error(history: &History) -> CheckError {

@@ -181,7 +181,7 @@ fn observed_indeterminate_addition_stays_in_effect() {
     let stale = &check_counter_bounds(&history(10)).findings[0];
     assert_eq!(stale.class, AnomalyClass::StaleRead);
     assert!(
-        stale.sentence.contains("read 10 from") && stale.sentence.contains("at least 13"),
+        stale.sentence.as_str().contains("read 10 from") && stale.sentence.as_str().contains("at least 13"),
         "{}",
         stale.sentence
     );
@@ -218,7 +218,7 @@ fn undecided_counter_suggests_weaker_model() {
         (Outcome::Pass, Consistency::CounterBounds)
     );
     assert!(
-        passed.detail.contains("linearizability was not decided"),
+        passed.detail.as_str().contains("linearizability was not decided"),
         "{}",
         passed.detail
     );

@@ -181,7 +181,7 @@ fn a_duplicate_in_a_set_is_a_violation() {
         (Outcome::Fail, AnomalyClass::DuplicateElements)
     );
     assert!(
-        finding.sentence.contains("found 4 in it more than once"),
+        finding.sentence.as_str().contains("found 4 in it more than once"),
         "{}",
         finding.sentence
     );

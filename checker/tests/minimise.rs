@@ -100,7 +100,7 @@ fn check_with_wrong_last_operation(
     };
     assert!(finding.minimised.proved_again, "{specification}: {finding:#?}");
     assert!(finding.operations.len() <= 6, "{specification}: {finding:#?}");
-    assert!(finding.sentence.contains(why), "{}", finding.sentence);
+    assert!(finding.sentence.as_str().contains(why), "{}", finding.sentence);
 }
 
 #[test]
@@ -159,7 +159,11 @@ fn stale_read_after_a_delete_keeps_the_newer_write() {
     let finding = &verdict.findings[0];
     assert!(finding.minimised.proved_again);
     assert_eq!(finding.operations.len(), 2, "{finding:#?}");
-    assert!(finding.sentence.contains("was 3, not 2"), "{}", finding.sentence);
+    assert!(
+        finding.sentence.as_str().contains("was 3, not 2"),
+        "{}",
+        finding.sentence
+    );
 }
 
 /// Twenty clients on one key: a search takes millions of steps to refute the whole history, but shrinking must not.

@@ -52,11 +52,12 @@ fn reports_decreasing_revision_despite_correct_values() {
     assert!(
         verdict
             .detail
+            .as_str()
             .starts_with("the values are linearizable, but the revisions are inconsistent"),
         "{}",
         verdict.detail
     );
-    let sentence = &verdict.findings[0].sentence;
+    let sentence = verdict.findings[0].sentence.as_str();
     assert!(sentence.contains("The revision went backward"), "{sentence}");
     assert_eq!(verdict.findings[0].operations.len(), 2);
 }

@@ -95,7 +95,7 @@ fn reports_failed_append_that_took_effect() {
         let finding = only_finding(&[("put", 0, "a"), second, ("append fails", 2, "b"), ("get", 1, text)]);
         assert_eq!(finding.class, AnomalyClass::FailedTookEffect, "{finding:#?}");
         let said = "which contains \"b\", but append k b by client 2 on n3 had definitely failed";
-        assert!(finding.sentence.contains(said), "{}", finding.sentence);
+        assert!(finding.sentence.as_str().contains(said), "{}", finding.sentence);
     }
 }
 

@@ -96,6 +96,6 @@ fn finding_shows_value_types() {
         let verdict = check_rows(specification, &sequential_rows(&operations));
         let finding = &verdict.findings[0];
         assert_eq!(finding.class, class, "{}", finding.sentence);
-        assert!(finding.sentence.contains(said), "{}", finding.sentence);
+        assert!(finding.sentence.as_str().contains(said), "{}", finding.sentence);
     }
 }

@@ -77,6 +77,7 @@ fn each_session_guarantee_can_be_violated_alone() {
     assert!(
         finding
             .sentence
+            .as_str()
             .contains("2 precedes 1, because read x → 2 by client 2 on n3 at 0.004 s was followed by"),
         "{}",
         finding.sentence
@@ -143,7 +144,11 @@ fn repeated_values_are_decided_by_a_search() {
         .read(1, "x", 1);
     let open = check_under_model(&unclear, MonotonicReads);
     assert_eq!(open.outcome, Outcome::Unknown);
-    assert!(open.detail.contains("a value was written twice"), "{}", open.detail);
+    assert!(
+        open.detail.as_str().contains("a value was written twice"),
+        "{}",
+        open.detail
+    );
     let mut phantom = History::default();
     phantom.read(0, "x", 7);
     assert_eq!(

@@ -67,7 +67,7 @@ fn bank_total_is_conserved() {
     history.invoke(1, "read", Value::Null).ok(1, balances(5, 10));
     let verdict = check_as("bank", &history);
     assert_eq!(verdict.outcome, Outcome::Fail);
-    let sentence = &verdict.findings[0].sentence;
+    let sentence = verdict.findings[0].sentence.as_str();
     assert!(
         sentence.contains("add up to 15") && sentence.contains("add up to 20"),
         "{sentence}"
@@ -93,7 +93,7 @@ fn account_balance_must_not_be_negative() {
         history.invoke(0, "read", Value::Null).ok(0, second);
         let verdict = check_as("bank", &history);
         assert_eq!(verdict.outcome, Outcome::Fail, "{said}");
-        let sentence = &verdict.findings[0].sentence;
+        let sentence = verdict.findings[0].sentence.as_str();
         assert!(sentence.contains(said), "{sentence}");
     }
 }

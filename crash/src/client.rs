@@ -117,11 +117,9 @@ impl<'a> CrashClient<'a> {
             match self.perform_within(&op, self.timeout().max(began.elapsed())).await {
                 Ok(()) => return Ok(()),
                 Err(error) if began.elapsed() >= patience => {
-                    let error = self
-                        .session
-                        .nodes
-                        .prefix_with_node_name(self.worker.client.node(), &error.to_string());
-                    return Err(Symptom::timeout(kind, patience, &error));
+                    let node = self.worker.client.node();
+                    let error = self.session.nodes.prefix_with_node_name(node, &error.to_string());
+                    return Err(Symptom::timeout(kind, patience, &error).at(node));
                 }
                 Err(_) => sleep(began.elapsed() / 4).await,
             }
@@ -175,7 +173,7 @@ impl<'a> CrashClient<'a> {
             ),
         };
         let reason = session.nodes.prefix_with_node_name(reads.node, &reason);
-        Err(Symptom::timeout(kind, session.patience, &reason))
+        Err(Symptom::timeout(kind, session.patience, &reason).at(reads.node))
     }
 
     /// Returns the worker for requests that are repeated until they succeed. Recording disks are slow, so one of them may take a

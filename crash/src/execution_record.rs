@@ -66,7 +66,7 @@ pub(super) struct RecoveryInput {
 #[derive(Default)]
 pub(super) struct TourLog {
     pub visits: Vec<StepRecord>,
-    /// What the tour has done to the nodes, and when.
+    /// What the tour has done to the nodes, and when. Each is a phrase such as `kills n1`.
     pub actions: Vec<(u64, String)>,
     /// The times at which it has restarted each node.
     pub restarts: Vec<(u64, NodeId)>,

@@ -99,7 +99,7 @@ pub(super) fn describe_tour_until(tour: &TourLog, time_ns: u64) -> (String, Stri
 
     let last_step = tour.step_at(time_ns).map_or(0, |visit| visit.began_ns)..=time_ns;
     let actions = tour.actions.iter().filter(|(time_ns, _)| last_step.contains(time_ns));
-    let actions = actions.map(|(_, text)| text.trim_start_matches("the tour ")).join("; ");
+    let actions = actions.map(|(_, text)| text).join("; ");
     if !actions.is_empty() {
         sentences += &format!(" In the last one, the tour {actions}.");
     }

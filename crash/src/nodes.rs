@@ -144,7 +144,7 @@ impl<'a> Nodes<'a> {
         let all_are_ready = async || {
             while let Some(&node) = unready.first() {
                 if let Some(reason) = self.cluster.unready(node).await {
-                    return Err(self.prefix_with_node_name(node, &reason));
+                    return Err((node, self.prefix_with_node_name(node, &reason)));
                 }
                 unready = &unready[1..];
             }
@@ -155,7 +155,7 @@ impl<'a> Nodes<'a> {
         let watch = watch(Duration::from_millis(3), || false).slowing_to(Duration::MAX);
         match watch.retry(patience, all_are_ready).await {
             Waited::Met(()) | Waited::Blind => Ok(()),
-            Waited::Missed(reason) => Err(Symptom::timeout(DOES_NOT_START, patience, &reason)),
+            Waited::Missed((node, reason)) => Err(Symptom::timeout(DOES_NOT_START, patience, &reason).at(node)),
         }
     }
 
@@ -226,8 +226,9 @@ impl<'a> Nodes<'a> {
 
     pub(crate) fn detect_node_exit(&self) -> Option<Symptom> {
         let (exit, detail) = self.running().into_iter().find_map(|node| self.cluster.crash(node))?;
-        let detail = self.prefix_with_node_name(exit.process().0, &detail);
-        Some(Symptom::from_exit(exit, &detail).into_outage())
+        let (node, _) = exit.process();
+        let detail = self.prefix_with_node_name(node, &detail);
+        Some(Symptom::from_exit(exit, &detail).at(node).into_outage())
     }
 
     /// Returns the first protocol error of a client in this run. Corrupt data can cause one.
@@ -251,6 +252,6 @@ impl<'a> Nodes<'a> {
         });
         let (node, kind, _, limit) = sizes.find(|(.., size, limit)| size > limit)?;
         let detail = self.prefix_with_node_name(node, &format!("more than {} MiB", limit >> 20));
-        Some(Symptom::new(kind, &detail).into_outage())
+        Some(Symptom::new(kind, &detail).at(node).into_outage())
     }
 }

@@ -89,10 +89,10 @@ fn rows_until_crash(state: &CrashState, later: &UnsyncedOutcomes, crash: &str) -
     let now_ns = recording.time_ns(state.position);
     let step_began_ns = recording.tour.step_at(now_ns).map_or(0, |visit| visit.began_ns);
     let actions = recording.tour.actions.iter();
-    rows.extend(
-        actions
-            .map(|(time_ns, text)| TimedRow::across_lanes(*time_ns, *time_ns >= step_began_ns, Mark::Response, text)),
-    );
+    rows.extend(actions.map(|(time_ns, action)| {
+        let text = format!("the tour {action}");
+        TimedRow::across_lanes(*time_ns, *time_ns >= step_began_ns, Mark::Response, &text)
+    }));
     rows.extend(
         recording
             .steps

@@ -63,6 +63,8 @@ pub(super) const FLOODS_OUTPUT: SymptomKind =
 pub(super) struct Symptom {
     pub kind: SymptomKind,
     pub detail: String,
+    /// The node that has shown it, if it is a single one.
+    pub node: Option<NodeId>,
     /// What the store's or a check's own message names, if there is one.
     pub cause: Option<Box<Cause>>,
     /// The exit, if a node has exited.
@@ -84,6 +86,7 @@ impl Symptom {
         Self {
             kind,
             detail: detail.to_owned(),
+            node: None,
             cause: None,
             exit: None,
             is_outage: false,
@@ -116,6 +119,13 @@ impl Symptom {
             is_outage: true,
             is_timeout: true,
             ..Self::new(kind, &detail)
+        }
+    }
+
+    pub(crate) fn at(self, node: NodeId) -> Self {
+        Self {
+            node: Some(node),
+            ..self
         }
     }
 

@@ -140,13 +140,13 @@ fn status_with_findings(property: &Property, report: &Report) -> TestCaseStatus 
     }
     status
         .set_type(first.class.name())
-        .set_message(sanitize_text(&first.full_sentence()))
+        .set_message(sanitize_text(first.full_sentence().as_str()))
         .set_description(words::clip(&text, TEXT_CHARS_MAX * 5));
     status
 }
 
 fn append_finding_description(text: &mut String, finding: &Finding) {
-    let _ = write!(text, "\n{}\n", sanitize_text(&finding.full_sentence()));
+    let _ = write!(text, "\n{}\n", sanitize_text(finding.full_sentence().as_str()));
     for line in finding.full_context().lines() {
         let _ = writeln!(text, "{}", sanitize_text(line));
     }
@@ -182,7 +182,7 @@ fn append_finding_description(text: &mut String, finding: &Finding) {
             words::moment(operation.invoked_ns),
         );
         if let Some(blocked) = blocked {
-            let _ = writeln!(text, "    {}", sanitize_text(&blocked.why));
+            let _ = writeln!(text, "    {}", sanitize_text(blocked.why.as_str()));
         }
     }
     if let Some(more) = words::left_out(finding.operations.len(), OPERATIONS_MAX) {

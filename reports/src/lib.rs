@@ -27,6 +27,7 @@ pub mod log_clues;
 pub mod outage;
 pub mod probes;
 pub mod statements;
+pub mod stored;
 mod summary;
 mod svg;
 mod terminal;

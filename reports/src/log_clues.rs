@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use tribunal_history::finding::Heading;
 pub use tribunal_history::log::is_routine;
 use tribunal_history::log::{self, LogLine};
 use tribunal_history::{Finding, NodeId};
@@ -13,9 +14,6 @@ use crate::html::logs::NEW_LEADER;
 pub use crate::html::logs::node_log;
 use crate::outage::clip_to_one_line;
 use crate::words::{moment, plural};
-
-/// The heading of the excerpt from [`Warnings`].
-pub(crate) const WARNINGS: &str = "Warnings and errors that began after the first fault";
 
 const WARNINGS_MAX: usize = 6;
 const KINDS_MAX: usize = 10_000;
@@ -117,6 +115,6 @@ impl Warnings {
                 first.text
             )
         });
-        finding.add_excerpt(WARNINGS, &Vec::from_iter(lines));
+        finding.add_excerpt(Heading::Warnings, &Vec::from_iter(lines));
     }
 }

@@ -55,11 +55,7 @@ pub(crate) fn script_for_finding(dir: &Path, finding: &Finding) -> Option<String
         let statements = found
             .get(&operation.invoked)?
             .iter()
-            .map(|statement| match statement.split_once(" -- ") {
-                _ if statement.starts_with("--") => statement.clone(),
-                Some((sql, result)) => format!("{sql}; -- {result}"),
-                None => format!("{statement};"),
-            });
+            .map(|statement| crate::stored::terminated_statement(statement));
         let lines = [header].into_iter().chain(statements);
         Some(
             lines

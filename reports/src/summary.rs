@@ -11,7 +11,7 @@ use tribunal_history::{Finding, Manifest, NodeId, Outcome, Property, PropertyCla
 
 use crate::findings::quorum;
 use crate::text::{fenced, markdown as escape, printed};
-use crate::{NODE_SETUP_PROPERTY, VERSION_PROPERTY, cluster_state, words};
+use crate::{NODE_SETUP_PROPERTY, VERSION_PROPERTY, cluster_state, stored, words};
 
 /// Size limit of a summary. GitHub shows step summaries up to 1 MiB, and people still read 64 kB.
 pub const SUMMARY_BYTES_MAX: usize = 64_000;
@@ -25,6 +25,33 @@ const FINDINGS_MAX: usize = 10;
 /// Maximum length of a text, in characters.
 const TEXT_CHARS_MAX: usize = 2_000;
 
+/// A part of a summary. One without a body is left out.
+struct Section {
+    heading: String,
+    body: String,
+}
+
+impl Section {
+    fn new(heading: &str, body: String) -> Self {
+        let heading = heading.to_owned();
+        Self { heading, body }
+    }
+
+    fn open(&self) -> String {
+        match self.body.as_str() {
+            "" => String::new(),
+            body => format!("### {}\n\n{body}", self.heading),
+        }
+    }
+
+    fn folded(&self) -> String {
+        match self.body.as_str() {
+            "" => String::new(),
+            body => format!("<details><summary>{}</summary>\n\n{body}\n</details>\n", self.heading),
+        }
+    }
+}
+
 /// Returns the run in Markdown.
 pub fn summary(report: &Report) -> String {
     with_manifest(report, None)
@@ -34,31 +61,21 @@ pub fn summary(report: &Report) -> String {
 pub(crate) fn with_manifest(report: &Report, manifest: Option<&Manifest>) -> String {
     let mut blocks = vec![heading(report), format_run_summary(&report.run, report)];
     let tables = [
-        properties_table(&report.properties),
-        operations_table(&report.operations),
-        faults_table(report),
+        Section::new("Properties", properties_table(&report.properties)),
+        Section::new("Operations", operations_table(&report.operations)),
+        Section::new("Faults", faults_table(report)),
     ];
     if report.verdict.outcome == RunOutcome::Violation {
         // The other commands need the run directory, which the reader of a bug report does not have.
-        let command = report
-            .commands
-            .iter()
-            .rfind(|command| command.contains(" --seed"))
-            .or(report.commands.first());
+        let command = stored::Commands::of(report).self_contained();
         blocks.push(format_promises(report));
         blocks.extend(manifest.map(|manifest| format_versions_and_settings(report, manifest)));
         blocks.push(format_commands(command.cloned().as_slice()));
         blocks.extend(format_findings(&report.findings));
-        blocks.extend(
-            tables
-                .iter()
-                .rev()
-                .filter(|table| !table.is_empty())
-                .map(|table| collapsed(table)),
-        );
+        blocks.extend(tables.iter().rev().map(Section::folded));
     } else {
         blocks.extend(format_findings(&report.findings));
-        blocks.extend(tables);
+        blocks.extend(tables.iter().map(Section::open));
         blocks.push(format_commands(&report.commands));
     }
     join_blocks_within_limit(blocks.into_iter().filter(|block| !block.is_empty()), "report.html")
@@ -123,11 +140,7 @@ fn format_run_summary(run: &RunSummary, report: &Report) -> String {
             .map(|defect| format!("planted defect {}", escape(defect))),
     );
     parts.extend(crate::node_name_legend(report).map(|names| escape(names).to_string()));
-    parts.extend(
-        run.disk
-            .as_ref()
-            .map(|disk| format!("disk {}", escape(disk.split(". ").next().unwrap_or(disk)))),
-    );
+    parts.extend(stored::disk_without_advice(run).map(|disk| format!("disk {}", escape(disk))));
     parts.join(" · ") + "\n"
 }
 
@@ -177,37 +190,36 @@ fn format_versions_and_settings(report: &Report, manifest: &Manifest) -> String 
 /// Shows the first finding of each kind with its evidence, and folds the others.
 fn format_findings(findings: &[Finding]) -> Vec<String> {
     let shown = findings.iter().take(FINDINGS_MAX).enumerate().map(|(index, finding)| {
-        let text = format_finding(index, finding);
+        let section = format_finding(index, finding);
         let is_similar = |other: &Finding| other.property == finding.property && other.class == finding.class;
         if findings[..index].iter().any(is_similar) {
-            collapsed(&text)
+            section.folded()
         } else {
-            text
+            section.open()
         }
     });
     let more = words::left_out(findings.len(), FINDINGS_MAX).map(|more| format!("{more} in report.html\n"));
     shown.chain(more).collect()
 }
 
-/// Folds a section below its heading.
-fn collapsed(section: &str) -> String {
-    match section.strip_prefix("### ").and_then(|rest| rest.split_once('\n')) {
-        Some((heading, body)) => format!("<details><summary>{heading}</summary>\n{body}\n</details>\n"),
-        None => section.to_owned(),
-    }
+fn format_finding(index: usize, finding: &Finding) -> Section {
+    let mut heading = format!("{}. {}", index + 1, capitalised(crate::outage::title(finding)));
+    heading.extend(finding.key.as_ref().map(|key| format!(" on {}", escape(key))));
+    Section::new(&heading, format_evidence(finding))
 }
 
-fn format_finding(index: usize, finding: &Finding) -> String {
-    let mut text = format!("### {}. {}", index + 1, capitalised(crate::outage::title(finding)));
-    if let Some(key) = &finding.key {
-        let _ = write!(text, " on {}", escape(key));
-    }
-    let _ = write!(text, "\n\n{}\n", escape(&finding.full_sentence()));
+fn format_evidence(finding: &Finding) -> String {
+    let mut text = format!("{}\n", escape(finding.full_sentence().as_str()));
     if !finding.context.is_empty() {
-        let _ = write!(text, "\n{}\n", escape(&finding.context));
+        let _ = write!(text, "\n{}\n", escape(finding.context.as_str()));
     }
     for Excerpt { heading, text: lines } in &finding.excerpts {
-        let _ = write!(text, "\n{}:\n\n{}", escape(heading), fenced("text", &printed(lines)));
+        let _ = write!(
+            text,
+            "\n{}:\n\n{}",
+            escape(&heading.to_string()),
+            fenced("text", &printed(lines))
+        );
     }
     let lanes = quorum::lane_lines(finding);
     if !lanes.is_empty() {
@@ -238,7 +250,7 @@ fn format_finding(index: usize, finding: &Finding) -> String {
             .position(|step| step.operation == operation);
         let blocked = finding.blocked.iter().find(|blocked| blocked.operation == operation);
         let (sign, remark) = match (order, blocked) {
-            (_, Some(blocked)) => ("✗".to_owned(), escape(&blocked.why)),
+            (_, Some(blocked)) => ("✗".to_owned(), escape(blocked.why.as_str())),
             (Some(order), None) => (
                 (order + 1).to_string(),
                 format!("then {}", escape(&finding.longest_legal[order].state.to_string())),
@@ -275,7 +287,7 @@ fn markdown_table<T, const N: usize>(head: &str, rows: &[T], cells: impl Fn(&T) 
 }
 
 fn properties_table(properties: &[Property]) -> String {
-    let head = "### Properties\n\n| property | verdict | details |\n|---|---|---|\n";
+    let head = "| property | verdict | details |\n|---|---|---|\n";
     markdown_table(head, properties, |property| {
         let verdict = words::property_outcome(property);
         let verdict = match property.verdict {
@@ -292,7 +304,7 @@ fn properties_table(properties: &[Property]) -> String {
 }
 
 fn operations_table(counts: &[FunctionCounts]) -> String {
-    let head = "### Operations\n\n| function | ok | failed | indeterminate | p50 | p99 | max |\n\
+    let head = "| function | ok | failed | indeterminate | p50 | p99 | max |\n\
                 |---|--:|--:|--:|--:|--:|--:|\n";
     markdown_table(head, counts, |one| {
         let latency = match one.latency_us {
@@ -305,7 +317,7 @@ fn operations_table(counts: &[FunctionCounts]) -> String {
 }
 
 fn faults_table(report: &Report) -> String {
-    let head = "### Faults\n\n| fault | from | to | effect | successful operations |\n|---|---|---|---|--:|\n";
+    let head = "| fault | from | to | effect | successful operations |\n|---|---|---|---|--:|\n";
     let mut text = markdown_table(head, &report.faults, |fault| {
         let proved = if fault.effective {
             "verified"
@@ -322,7 +334,8 @@ fn faults_table(report: &Report) -> String {
     });
     if !report.not_tried.is_empty() {
         let kinds: Vec<&str> = report.not_tried.iter().map(|kind| kind.name()).collect();
-        let _ = writeln!(text, "\nThese faults were not tried: {}.", kinds.join(", "));
+        let separator = if text.is_empty() { "" } else { "\n" };
+        let _ = writeln!(text, "{separator}These faults were not tried: {}.", kinds.join(", "));
     }
     text
 }

@@ -4,14 +4,13 @@
 //! that start with `report:`, `repeat:` and `bundle:` are stable too. Each is a single line, whatever text the system
 //! under test produced.
 
-use tribunal_history::finding::Excerpt;
+use tribunal_history::finding::{Excerpt, Heading};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property, PropertyClass, Report};
 
-use crate::EXCEPTIONS_PROPERTY;
-use crate::log_clues::WARNINGS;
 use crate::text::{printed, shell_word, visible};
 use crate::words::{left_out, property_outcome, verdict};
+use crate::{EXCEPTIONS_PROPERTY, stored};
 
 /// The instructions for reproducing a finding without Tribunal, in the run directory.
 pub(crate) const REPRODUCE: &str = "reproduce.md";
@@ -59,12 +58,11 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
         _ => verbosity,
     };
     let directory = dir.trim_end_matches('/');
-    let headline = &report.verdict.headline;
     let explains = verbosity > Verbosity::Quiet && report.verdict.outcome != RunOutcome::Pass;
-    // The headline of a failed start continues with lines from the node's log.
-    let has_log = explains && report.verdict.outcome == RunOutcome::HarnessError;
-    let split = headline.split_once(":\n").filter(|_| has_log);
-    let (summary, log) = split.unwrap_or((headline.as_str(), ""));
+    let (summary, log) = match explains {
+        true => stored::headline_and_log(report),
+        false => (report.verdict.headline.as_str(), ""),
+    };
     let mut lines = match verbosity {
         Verbosity::Quiet => Vec::new(),
         Verbosity::Normal => notable_properties(report),
@@ -73,7 +71,7 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
     let names = crate::node_name_legend(report).filter(|_| verbosity == Verbosity::Normal);
     lines.extend(names.map(|names| format!("  nodes: {names}")));
     if let Some(finding) = report.findings.first().filter(|_| explains) {
-        if !headline.contains(finding.sentence.as_str()) {
+        if !stored::is_in_headline(report, finding.sentence.as_str()) {
             lines.push(String::new());
             lines.extend(finding.lines().into_iter().map(String::from));
         }
@@ -86,7 +84,7 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
         lines.extend(finding.is_outage().then(|| finding.context.to_string()));
         let excerpts = finding.excerpts.iter();
         for Excerpt { heading, text } in
-            excerpts.filter(|one| verbosity == Verbosity::Verbose || one.heading != WARNINGS)
+            excerpts.filter(|one| verbosity == Verbosity::Verbose || one.heading != Heading::Warnings)
         {
             lines.push(format!("{heading}:"));
             lines.extend(text.lines().take(EXCERPT_LINES_MAX).map(|line| format!("  | {line}")));
@@ -126,11 +124,8 @@ fn outcome_and_title(property: &Property) -> String {
 /// down is not repeated.
 fn notable_properties(report: &Report) -> Vec<String> {
     let with = |wanted: &'static [Outcome]| report.properties.iter().filter(|one| wanted.contains(&one.verdict));
-    let sentence = report.findings.first().map(|finding| finding.sentence.as_str());
-    let is_repeated = |detail: &str| {
-        report.verdict.headline.contains(detail)
-            || sentence.is_some_and(|sentence| sentence.contains(detail) || detail.contains(sentence))
-    };
+    let is_repeated =
+        |detail: &str| stored::is_in_headline(report, detail) || stored::repeats_first_finding(report, detail);
     let mut lines: Vec<String> = with(&[Outcome::Fail, Outcome::Unknown, Outcome::Error])
         // Low coverage does not matter once a violation has been found.
         .filter(|property| report.verdict.outcome != RunOutcome::Violation || property.class != PropertyClass::Coverage)

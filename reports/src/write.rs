@@ -212,7 +212,7 @@ fn remove_findings_from(dir: &Path, n: usize) -> io::Result<()> {
 
 /// Returns a script that repeats the run. It passes `--trust`, because running the script already trusts the directory.
 fn repro_script(report: &Report) -> String {
-    let program = html::commands::program_name(report.commands.first().map_or("", String::as_str));
+    let program = crate::stored::Commands::of(report).program();
     format!(
         "#!/bin/sh\n# Repeats this run. Start it from the directory in which the run was started.\n\
          exec {program} rerun \"$(dirname \"$0\")/../..\" --trust \"$@\"\n"

@@ -189,7 +189,7 @@ fn custom_fault_is_injected_undone_and_named_in_finding() {
     result.assert_violated();
     let finding = &result.report().findings[0];
     assert_eq!((&*finding.property, finding.operations.len()), ("own", 2));
-    assert!(finding.context.contains("reset"), "{}", finding.context);
+    assert!(finding.context.as_str().contains("reset"), "{}", finding.context);
     assert_eq!(detail(&result, "faults-effective"), "reset 1 of 1");
     assert_eq!(*fault.1.lock().unwrap(), ["start", "stop"]);
     let failure = std::panic::catch_unwind(|| result.assert_passed()).expect_err("it did not pass");

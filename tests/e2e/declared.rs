@@ -205,7 +205,7 @@ fn crash_finding_has_the_stack_trace() {
     );
 
     let finding = &toy.run(1, " --fail-fast --liveness-bound 2s").findings[0];
-    assert!(finding.sentence.contains("ZeroDivisionError"), "{finding:?}");
+    assert!(finding.sentence.as_str().contains("ZeroDivisionError"), "{finding:?}");
     assert!(finding.full_context().contains("in guilty_function"), "{finding:?}");
 }
 

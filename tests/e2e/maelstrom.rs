@@ -237,7 +237,7 @@ fn quirks_of_real_nodes_get_correct_verdict() {
             scope.spawn(move || {
                 let (code, report) = python(flags, change);
                 assert_eq!(code, expected, "{flags}, {change}: {:#?}", report.properties);
-                let sentence = report.findings.first().map_or("", |finding| &finding.sentence);
+                let sentence = report.findings.first().map_or("", |finding| finding.sentence.as_str());
                 assert!(sentence.contains(said), "{flags}, {change}: {sentence}");
                 assert!(
                     detail(&report, "network")

@@ -41,7 +41,7 @@ fn assert_is_drawn(report: &Report, property: &str, dir: &Path) {
         .expect(property);
     let key = finding.key.as_ref().expect("a key");
     assert!(
-        finding.sentence.contains(key) && finding.time_ns >= finding.operations[0].invoked_ns,
+        finding.sentence.as_str().contains(key) && finding.time_ns >= finding.operations[0].invoked_ns,
         "{finding:?}"
     );
 
@@ -180,7 +180,7 @@ fn each_kind_of_write_is_probed() {
             1,
             &format!("{PROBING_RUN} --system store.toml:bug={bug} --quorum {flags}"),
         );
-        let is_found = |finding: &Finding| words.iter().all(|word| finding.sentence.contains(word));
+        let is_found = |finding: &Finding| words.iter().all(|word| finding.sentence.as_str().contains(word));
         assert!(report.findings.iter().any(is_found), "{bug}: {:?}", report.findings);
     }
 }

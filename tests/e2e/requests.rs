@@ -97,7 +97,7 @@ fn divergence_is_reported_with_causing_request() {
     );
     let parts = ["rejected txn(", " applied it. ", " on n"];
     assert!(
-        parts.iter().all(|part| first.sentence.contains(part)),
+        parts.iter().all(|part| first.sentence.as_str().contains(part)),
         "{}",
         first.sentence
     );

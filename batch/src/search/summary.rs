@@ -274,12 +274,13 @@ impl SearchSummary {
             .collect()
     }
 
+    fn describe_exercised(&self, is_wanted: impl Fn(&Ingredient) -> bool) -> Vec<String> {
+        let features = self.exercised.iter().filter(|(feature, _)| is_wanted(feature));
+        format_by_kind(features.map(|(feature, tests)| (feature, format!(" ({tests})"))))
+    }
+
     fn describe_tried(&self) -> Vec<String> {
-        let features = self
-            .exercised
-            .iter()
-            .map(|(feature, tests)| (feature, format!(" ({tests})")));
-        let mut lines = format_by_kind(features);
+        let mut lines = self.describe_exercised(|_| true);
         lines.extend(self.largest_load.map(|load| format!("largest test: {load}")));
 
         if let seen @ 1.. = self.crash_points.len() {
@@ -437,18 +438,11 @@ impl BatchCoverage for SearchSummary {
 
         // The faults say how much a pass is worth. After a failure, they are only noise.
         let heading = "Tried (number of tests)";
-        let tried = self.describe_tried();
         if summary.outcome != RunOutcome::Violation {
-            notes.add_brief_section(
-                heading,
-                tried
-                    .iter()
-                    .filter(|line| line.starts_with("faults"))
-                    .cloned()
-                    .collect(),
-            );
+            let faults = self.describe_exercised(|feature| matches!(feature, Ingredient::Fault(_)));
+            notes.add_brief_section(heading, faults);
         }
-        notes.add_section(heading, tried);
+        notes.add_section(heading, self.describe_tried());
         notes.add_section("Never reached", self.describe_unreached());
         notes.add_section("Left out", self.left_out.clone());
         notes

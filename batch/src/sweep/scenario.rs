@@ -120,11 +120,7 @@ impl Scenario {
         let headline = sentence(property.note());
         let finding = (property.verdict() == Outcome::Fail).then(|| Finding {
             time_ns: nanos(ran.lasted),
-            ..Finding::new(
-                name,
-                AnomalyClass::BrokenPromise,
-                format!("{}.", headline.trim_end_matches('.')),
-            )
+            ..Finding::new(name, AnomalyClass::BrokenPromise, headline.as_str())
         });
 
         let defect = defect.map(|defect| format!(" --defect={defect}")).unwrap_or_default();

@@ -15,7 +15,7 @@ use tribunal_history::{Operation, Value};
 use super::Model;
 use super::history::{History, NAME};
 use crate::spec::erased::{self, Reader};
-use crate::spec::fields::abbreviate_value;
+use crate::spec::fields::abbreviate_string;
 use crate::spec::{Class, Erased, ParseOperation, Spec, fingerprint_of};
 
 /// Maximum number of states or results in a description.
@@ -148,11 +148,7 @@ fn join_with_or(descriptions: impl Iterator<Item = String>) -> String {
 
 /// Shortens a description to its end, where states that grow differ.
 pub(super) fn truncate_start(text: String) -> String {
-    let text = Value::Text(text);
-    match (abbreviate_value(&text), text) {
-        (short, Value::Text(text)) if !short.starts_with('…') => text,
-        (short, _) => short.into(),
-    }
+    abbreviate_string(&text).unwrap_or(text)
 }
 
 impl<M: Model> Spec for PossibleStates<M> {

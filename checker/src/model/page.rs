@@ -24,7 +24,7 @@ impl Verdict {
     pub fn page(&self) -> String {
         let text = |text: &str| escape(&clip(text, TEXT_CHARS_MAX));
         let headline = self.headline();
-        let detail = text(&self.detail());
+        let detail = text(self.detail().as_str());
         let mut page = format!(
             "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
              <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\n\
@@ -39,7 +39,11 @@ impl Verdict {
         };
         for (index, finding) in drawn.iter().enumerate() {
             let drawing = timeline::inline(&format!("timeline-{index}"), finding, &[], &[]);
-            let _ = writeln!(page, "<section><p>{}</p>{drawing}</section>", text(&finding.sentence));
+            let _ = writeln!(
+                page,
+                "<section><p>{}</p>{drawing}</section>",
+                text(finding.sentence.as_str())
+            );
         }
         page + &format!("<p><small>{LEGEND}</small></p>\n</html>\n")
     }

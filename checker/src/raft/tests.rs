@@ -290,7 +290,11 @@ fn detects_ack_before_commit_and_reports_node_states() {
     cluster.ack(1, 2, 1, 7);
     assert_eq!(cluster.violated_properties(), ["acknowledged-on-quorum"]);
     let finding = &cluster.auditor.findings()[0];
-    assert!(finding.sentence.contains("only n1 has it"), "{}", finding.sentence);
+    assert!(
+        finding.sentence.as_str().contains("only n1 has it"),
+        "{}",
+        finding.sentence
+    );
     let state = finding.picture.as_ref().expect("a state");
     assert_eq!(state.entry, Some(LogIndex(2)));
     assert_eq!(state.members.len(), 3);

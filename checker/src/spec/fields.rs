@@ -104,18 +104,23 @@ pub(crate) fn operation_key(operation: &Operation) -> &str {
     operation.input.get("key").and_then(Value::as_text).unwrap_or_default()
 }
 
+/// Describes an operation by its function, and by its key if it has one: `acquire door`.
+pub(crate) fn describe_with_key(operation: &Operation) -> String {
+    match operation_key(operation) {
+        "" => operation.function.clone(),
+        key => format!("{} {}", operation.function, key_in_label(key)),
+    }
+}
+
 /// Describes an operation for people, with its arguments and, if it succeeded, its result: `enqueue 3`, `dequeue → 3`,
 /// `get k → x`.
 pub(crate) fn describe_with_result(operation: &Operation) -> String {
-    let mut label = operation.function.clone();
+    let mut label = describe_with_key(operation);
     let value = operation.input.get("value").filter(|value| !value.is_null());
-    let names = [
-        key_in_label(operation_key(operation)),
-        value.map_or_else(String::new, |value| format_short!("{value}")),
-    ];
-    for name in names.iter().filter(|name| !name.is_empty()) {
-        label.push_str(&format!(" {name}"));
-    }
+    let shown = value
+        .map(|value| format_short!("{value}"))
+        .filter(|shown| !shown.is_empty());
+    label.extend(shown.map(|shown| format!(" {shown}")));
     if operation.ending == Ending::Ok && (!operation.output.is_null() || value.is_none()) {
         label.push_str(&format!(" → {}", abbreviate_value(&operation.output)));
     }
@@ -144,7 +149,7 @@ const SHOWN_MAX: [usize; 2] = [12, 60];
 /// Shortens a value for people: a long list to its first and last elements, a long string to its end, where append-only
 /// strings differ.
 pub(crate) fn abbreviate_value(value: &Value) -> Text {
-    let [elements, letters] = SHOWN_MAX;
+    let [elements, _] = SHOWN_MAX;
     Text::quote(match value {
         Value::List(list) | Value::Set(list) if list.len() > elements => {
             let some = |part: &[Value]| Text::join(part, " ");
@@ -152,12 +157,16 @@ pub(crate) fn abbreviate_value(value: &Value) -> Text {
             let last = &list[list.len() - elements / 2..];
             format!("[{} … {}] ({} elements)", some(first), some(last), grouped(list.len()))
         }
-        Value::Text(text) => match text.char_indices().nth_back(letters) {
-            Some((begin, _)) => format!("…{}", &text[begin..]),
-            None => value.to_string(),
-        },
+        Value::Text(text) => abbreviate_string(text).unwrap_or_else(|| value.to_string()),
         other => format_short!("{other}"),
     })
+}
+
+/// Returns the end of a string that is too long to show.
+pub(crate) fn abbreviate_string(text: &str) -> Option<String> {
+    let [_, letters] = SHOWN_MAX;
+    let (begin, _) = text.char_indices().nth_back(letters)?;
+    Some(format!("…{}", &text[begin..]))
 }
 
 /// Formats a value as the name of an object, with strings in quotes, so that `1` and `"1"` differ.

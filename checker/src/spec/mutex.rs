@@ -17,7 +17,7 @@
 
 use tribunal_history::{Operation, Value};
 
-use super::{Fields, ParseOperation, Recorded, Spec};
+use super::{Fields, ParseOperation, Recorded, Spec, fields};
 
 /// The state of the lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -82,7 +82,7 @@ impl Recorded for Mutex {
     }
 
     fn label(operation: &Operation) -> String {
-        operation.function.clone()
+        fields::describe_with_key(operation)
     }
 
     fn refusal(&self, op: &Op, _: &Ret) -> Option<String> {

@@ -99,7 +99,7 @@ impl Recorded for ReentrantMutex {
     fn label(operation: &Operation) -> String {
         match operation.input.get("value") {
             // The client is shown beside the label.
-            None | Some(Value::Null) => operation.function.clone(),
+            None | Some(Value::Null) => fields::describe_with_key(operation),
             Some(_) => fields::describe_with_result(operation),
         }
     }

@@ -24,7 +24,7 @@ fn first_finding(txns: &[Txn]) -> (AnomalyClass, usize) {
 /// Returns the strongest models that still hold, as the detail names them.
 fn strongest_satisfied_models(txns: &[Txn]) -> String {
     let detail = check_transactions(txns, StrictSerializable).detail;
-    let verdict = detail.split("; ").next().expect("the first part");
+    let verdict = detail.as_str().split("; ").next().expect("the first part");
     let strongest = verdict.split(", but satisfies ").last().unwrap_or_default();
     strongest.replace(" and ", ", ")
 }
@@ -63,7 +63,9 @@ fn detects_g0_write_cycle() {
     let txns = concurrent_txns(&["ax=1 ay=1", "ax=2 ay=2", "rx=1,2 ry=2,1"]);
     assert_eq!(first_finding(&txns), (AnomalyClass::G0, 3));
     assert_eq!(strongest_satisfied_models(&txns), "not even read-uncommitted holds");
-    let sentence = check_transactions(&txns, ReadUncommitted).findings[0].full_sentence();
+    let sentence = check_transactions(&txns, ReadUncommitted).findings[0]
+        .full_sentence()
+        .to_string();
     for part in [
         "T1 (client 0 on n1 at",
         "T1 must precede T2 (write-write on x): T1 appended 1 to x before T2 appended 2, as shown by a read of [1 2].",
@@ -296,7 +298,9 @@ fn a_stale_read_is_serializable_and_not_strict_serializable() {
     assert!(holds(&txns, Serializable) && holds(&txns, StrongSessionSerializable));
     assert_eq!(first_finding(&txns), (AnomalyClass::GSingleRealtime, 2));
     assert_eq!(strongest_satisfied_models(&txns), "strong-session-serializable");
-    let sentence = check_transactions(&txns, StrictSerializable).findings[0].full_sentence();
+    let sentence = check_transactions(&txns, StrictSerializable).findings[0]
+        .full_sentence()
+        .to_string();
     let said = "Client 1 on n2 read x as [] at 2.501 s, although the append of 1 by client 0 on n1 had completed at \
                 1.000 s. This is a stale read.";
     assert_eq!(sentence, said);
@@ -384,7 +388,9 @@ fn elle_paper_example_is_read_skew() {
     ]);
     assert_eq!(first_finding(&txns), (AnomalyClass::GSingle, 3));
     assert_eq!(strongest_satisfied_models(&txns), "read-committed");
-    let sentence = check_transactions(&txns, Serializable).findings[0].full_sentence();
+    let sentence = check_transactions(&txns, Serializable).findings[0]
+        .full_sentence()
+        .to_string();
     assert!(
         sentence.contains("read \"255\" as [2 3 4 5], without the 8 that"),
         "{sentence}"

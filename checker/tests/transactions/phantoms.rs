@@ -70,6 +70,6 @@ fn phantom_is_violation_only_where_forbidden() {
 
         let finding = &verdicts[3].findings[0];
         assert_eq!(Phantom::of(finding), phantom, "{}", finding.sentence);
-        assert!(phantom.is_none_or(|phantom| finding.sentence.contains(phantom.title())));
+        assert!(phantom.is_none_or(|phantom| finding.sentence.as_str().contains(phantom.title())));
     }
 }

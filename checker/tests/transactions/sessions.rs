@@ -144,7 +144,7 @@ fn serial_history_passes_and_planted_anomaly_is_minimized() {
         txns[810].reads.extend([('x', Some(800)), ('y', Some(805))]);
         let invalid = verdict(&txns, model, &Options::default());
         assert!(
-            invalid.detail.starts_with("violates snapshot-isolation"),
+            invalid.detail.as_str().starts_with("violates snapshot-isolation"),
             "{model}: {}",
             invalid.detail
         );
@@ -218,7 +218,11 @@ fn reports_limit_that_ended_search() {
     ] {
         let verdict = verdict(&txns, Consistency::StrongSessionSerializable, &options);
         assert_eq!(verdict.outcome, Outcome::Unknown, "{flag}");
-        assert!(verdict.detail.contains(&format!("raise {flag};")), "{}", verdict.detail);
+        assert!(
+            verdict.detail.as_str().contains(&format!("raise {flag};")),
+            "{}",
+            verdict.detail
+        );
     }
 }
 

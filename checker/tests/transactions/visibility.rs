@@ -91,7 +91,9 @@ fn each_model_forbids_its_anomalies_and_no_others() {
             assert!(verdict.findings.iter().all(|finding| finding.property == model.name()));
         }
     }
-    let sentence = check_transactions(cases[13].1, Consistency::ReadAtomic).findings[0].full_sentence();
+    let sentence = check_transactions(cases[13].1, Consistency::ReadAtomic).findings[0]
+        .full_sentence()
+        .to_string();
     let (first, rest) = sentence
         .split_once("visible to it. ")
         .expect("the missed write comes first");
@@ -99,7 +101,9 @@ fn each_model_forbids_its_anomalies_and_no_others() {
         first.contains("read y as [] and missed the append of 2") && !rest.contains("serial"),
         "{sentence}"
     );
-    let sentence = check_transactions(cases[6].1, Consistency::Causal).findings[0].full_sentence();
+    let sentence = check_transactions(cases[6].1, Consistency::Causal).findings[0]
+        .full_sentence()
+        .to_string();
     assert!(
         sentence.contains("read x as 1 from T") && sentence.contains("which also wrote x"),
         "{sentence}"

@@ -260,8 +260,8 @@ impl SearchWorker<'_> {
             reason += "; if it preallocates files, set `setup = \"true\"` to leave its first start out";
         }
 
-        let named = self.files.keys().find(|node| reason.contains(&format!("{node}: ")));
-        let log = self.executor.cluster.log(named.copied().unwrap_or(NodeId(1)));
+        let node = execution.symptom.as_ref().and_then(|symptom| symptom.node);
+        let log = self.executor.cluster.log(node.unwrap_or(NodeId(1)));
         anyhow::anyhow!("{what}: {reason}; see {}:\n{}", log.display(), log_tail(&log, 12))
     }
 

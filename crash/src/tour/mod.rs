@@ -275,14 +275,14 @@ impl TourHost for RecordingTourHost<'_> {
     async fn kill(&self, nodes: &[NodeId]) -> Result<(), AbortReason> {
         self.session.nodes.kill(nodes).await?;
         if !nodes.is_empty() {
-            self.log_action(format!("the tour kills {}", listed(nodes)));
+            self.log_action(format!("kills {}", listed(nodes)));
         }
         Ok(())
     }
 
     async fn restart(&self, nodes: &[NodeId]) -> Result<(), AbortReason> {
         if !nodes.is_empty() {
-            self.log_action(format!("the tour restarts {}", listed(nodes)));
+            self.log_action(format!("restarts {}", listed(nodes)));
         }
         let restarts = nodes.iter().map(|node| (monotonic_ns(), *node));
         self.session.execution.borrow_mut().tour.restarts.extend(restarts);
@@ -291,9 +291,9 @@ impl TourHost for RecordingTourHost<'_> {
 
     async fn start_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), NoEffectReason> {
         self.log_action(match fault.kind() {
-            FaultKind::Isolate => format!("the tour isolates {}", listed(nodes)),
-            FaultKind::MemberReplace => format!("the tour replaces {} by a new member", listed(nodes)),
-            _ => format!("the tour runs {} on {}", fault_name(fault), listed(nodes)),
+            FaultKind::Isolate => format!("isolates {}", listed(nodes)),
+            FaultKind::MemberReplace => format!("replaces {} by a new member", listed(nodes)),
+            _ => format!("runs {} on {}", fault_name(fault), listed(nodes)),
         });
         let placed = PlacedFault::new(fault.clone(), nodes.to_vec());
         let started = self.session.nemesis.lock().await.start(placed).await;
@@ -308,7 +308,7 @@ impl TourHost for RecordingTourHost<'_> {
 
     async fn stop_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), AbortReason> {
         if fault.kind() == FaultKind::Isolate {
-            self.log_action(format!("the tour reconnects {}", listed(nodes)));
+            self.log_action(format!("reconnects {}", listed(nodes)));
         }
         let mut nemesis = self.session.nemesis.lock().await;
         let handle = nemesis.find(fault, nodes).expect("the tour has started it");

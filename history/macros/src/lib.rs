@@ -3,7 +3,8 @@
 
 use proc_macro::{Delimiter, Group, Ident, Literal, Span, TokenStream, TokenTree};
 
-/// Expands `(WRAPPER), "a {b} c {}", d` to an array with `WRAPPER(&(piece)).to_text()` for `"a "`, `b`, `" c "` and `d`.
+/// Expands `(WRAPPER), (STOP), "a {b} c {}.", d` to an array with `WRAPPER(&(piece)).to_text()` for `"a "`, `b`, `" c "`,
+/// `d` and `STOP`.
 ///
 /// An argument with a format, such as `{b:.3}`, is passed as the string that `format!` makes of it.
 #[proc_macro]
@@ -11,6 +12,7 @@ pub fn split_format(input: TokenStream) -> TokenStream {
     // The caller has parsed each argument, so it is a single token, and every comma is a separator.
     let mut tokens = input.into_iter().step_by(2);
     let wrapper = contents(tokens.next().expect("a wrapper"));
+    let full_stop = contents(tokens.next().expect("a full stop"));
     let format = contents(tokens.next().expect("a format string"));
     let format = format.into_iter().next().expect("a format string");
 
@@ -18,6 +20,7 @@ pub fn split_format(input: TokenStream) -> TokenStream {
     for piece in split(&format.to_string()) {
         let value = match piece {
             Piece::Words(source) => code(&format!("\"{source}\"")),
+            Piece::FullStop => full_stop.clone(),
             Piece::Placeholder(placeholder) => argument(&placeholder, format.span(), &mut tokens),
         };
         items.extend(wrapper.clone());
@@ -32,6 +35,8 @@ pub fn split_format(input: TokenStream) -> TokenStream {
 enum Piece {
     /// A part of the literal's source, with its escapes.
     Words(String),
+    /// The end of a sentence.
+    FullStop,
     /// The text between two braces.
     Placeholder(String),
 }
@@ -54,6 +59,10 @@ fn split(literal: &str) -> Vec<Piece> {
                 let placeholder = chars.by_ref().take_while(|next| *next != '}').collect();
                 pieces.extend((!words.is_empty()).then(|| Piece::Words(std::mem::take(&mut words))));
                 pieces.push(Piece::Placeholder(placeholder));
+            }
+            '.' if matches!(chars.peek(), None | Some(' ' | '{')) => {
+                pieces.extend((!words.is_empty()).then(|| Piece::Words(std::mem::take(&mut words))));
+                pieces.push(Piece::FullStop);
             }
             _ => words.push(next),
         }

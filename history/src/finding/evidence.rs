@@ -1,5 +1,7 @@
 //! The evidence of a finding, from which its sentence, its picture and its ID are made.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{Text, text};
@@ -124,7 +126,37 @@ impl WatchViolation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Excerpt {
     /// The heading.
-    pub heading: String,
+    pub heading: Heading,
     /// The lines, none of which is empty.
     pub text: String,
+}
+
+/// The heading of an excerpt. Reports treat those with a variant of their own differently.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Heading {
+    /// The story of the violation.
+    Story,
+    /// Its main steps, in place of which the page has the lanes.
+    Steps,
+    /// The warnings in the nodes' logs.
+    Warnings,
+    /// Any other.
+    Other(String),
+}
+
+impl fmt::Display for Heading {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Story => "What happened",
+            Self::Steps => "The steps before the violation",
+            Self::Warnings => "Warnings and errors that began after the first fault",
+            Self::Other(words) => words,
+        })
+    }
+}
+
+impl<T: AsRef<str> + ?Sized> From<&T> for Heading {
+    fn from(words: &T) -> Self {
+        Self::Other(words.as_ref().to_owned())
+    }
 }

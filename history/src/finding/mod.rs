@@ -7,7 +7,9 @@ pub mod stored;
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
-pub use self::evidence::{Cycle, CycleTransaction, Dependency, DependencyKind, Evidence, Excerpt, WatchViolation};
+pub use self::evidence::{
+    Cycle, CycleTransaction, Dependency, DependencyKind, Evidence, Excerpt, Heading, WatchViolation,
+};
 use crate::event::{Cause, Ending};
 use crate::id::{NodeId, ProcessId, Revision, Seq, Term};
 use crate::named_enum;
@@ -63,11 +65,15 @@ impl Record for Finding {
 impl Finding {
     /// Creates a finding for a violation of `property`, without key, operations and time.
     pub fn new(property: impl Into<String>, class: AnomalyClass, sentence: impl Into<Text>) -> Self {
+        let sentence: Text = sentence.into();
         Self {
             property: property.into(),
             class,
             key: None,
-            sentence: sentence.into(),
+            sentence: match sentence.is_plain() {
+                true => stored::parse_prose(sentence.as_str()),
+                false => sentence,
+            },
             context: Text::default(),
             evidence: Evidence::Order,
             excerpts: Vec::new(),
@@ -129,12 +135,12 @@ impl Finding {
 
     /// Adds an excerpt, unless it has no lines.
     #[doc(hidden)]
-    pub fn add_excerpt(&mut self, heading: &str, lines: &[String]) {
+    pub fn add_excerpt(&mut self, heading: impl Into<Heading>, lines: &[String]) {
         // In a file, an empty line ends an excerpt.
         let lines = lines.iter().flat_map(|line| line.lines());
         let text = Vec::from_iter(lines.filter(|line| !line.is_empty())).join("\n");
         if !text.is_empty() {
-            let heading = heading.to_owned();
+            let heading = heading.into();
             self.excerpts.push(Excerpt { heading, text });
         }
     }

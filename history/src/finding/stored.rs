@@ -8,7 +8,9 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::evidence::{Cycle, CycleTransaction, Dependency, DependencyKind, Evidence, Excerpt, WatchViolation};
+use super::evidence::{
+    Cycle, CycleTransaction, Dependency, DependencyKind, Evidence, Excerpt, Heading, WatchViolation,
+};
 use super::{AnomalyClass, Blocked, DrawnOperation, Finding, Linearized, Minimised};
 use crate::{Picture, Record, Text, Value};
 
@@ -55,8 +57,11 @@ impl From<StoredFinding> for Finding {
         let context = paragraphs.next().unwrap_or_default().into();
         let excerpts = paragraphs.map(|paragraph| {
             let (heading, text) = paragraph.split_once('\n').unwrap_or((paragraph, ""));
+            let mut known = [Heading::Story, Heading::Steps, Heading::Warnings].into_iter();
             Excerpt {
-                heading: heading.to_owned(),
+                heading: known
+                    .find(|known| known.to_string() == heading)
+                    .unwrap_or_else(|| heading.into()),
                 text: text.to_owned(),
             }
         });
@@ -102,8 +107,12 @@ impl Reasons {
     }
 
     fn parse(blocked: &[Blocked]) -> Self {
-        let edges = blocked.iter().map(|one| Some((one.operation, parse_edge(&one.why)?)));
-        let mut watches = blocked.iter().map(|one| Some((one.operation, parse_watch(&one.why)?)));
+        let edges = blocked
+            .iter()
+            .map(|one| Some((one.operation, parse_edge(one.why.as_str())?)));
+        let mut watches = blocked
+            .iter()
+            .map(|one| Some((one.operation, parse_watch(one.why.as_str())?)));
         Self {
             cycle: edges.flatten().collect(),
             watch: watches.next().flatten(),
@@ -132,8 +141,8 @@ impl Reasons {
         // Other backticks belong to keys or values, and must stay visible.
         let is_label = |label: &str| finding.operations.iter().any(|one| one.label == label);
         finding.sentence = match Vec::from_iter(sentence.split('`'))[..] {
-            [before, label, after] if is_label(label) => Text::from(before) + Text::label(label) + after,
-            _ => sentence.as_str().into(),
+            [before, label, after] if is_label(label) => parse_prose(before) + Text::label(label) + parse_prose(after),
+            _ => parse_prose(&sentence),
         };
     }
 }
@@ -162,6 +171,17 @@ impl StoredReasons {
 impl Record for StoredReasons {
     const FORMAT: &'static str = "tribunal-results";
     const VERSION: u32 = 1;
+}
+
+/// Marks the ends of the sentences in a string from a file or from a user's code.
+pub(super) fn parse_prose(prose: &str) -> Text {
+    Text::concat(prose.split_inclusive(' ').map(|word| {
+        let (word, space) = word.split_at(word.trim_end_matches(' ').len());
+        match word.strip_suffix('.') {
+            Some(last) => Text::from(last) + Text::full_stop() + space,
+            None => Text::from(word) + space,
+        }
+    }))
 }
 
 /// Reads what [`Dependency::sentence`] wrote.
@@ -230,7 +250,7 @@ mod tests {
                 key: key.map(str::to_owned),
                 evidence: "T2 read x (twice): [1 2]".into(),
             };
-            assert_eq!(parse_edge(&edge.sentence()), Some(edge));
+            assert_eq!(parse_edge(edge.sentence().as_str()), Some(edge));
         }
 
         let missed = WatchViolation {
@@ -238,7 +258,7 @@ mod tests {
             revision: 7,
             what: "never received k = , watch 1 of this stream x".to_owned(),
         };
-        let why = missed.clause();
+        let why = missed.clause().to_string();
         assert_eq!(parse_watch(&why), Some(missed));
         for end in 0..why.find("never").unwrap() {
             assert_eq!(parse_watch(&why[..end]), None);
@@ -251,12 +271,14 @@ mod tests {
         let edge = "T1 must precede T1 (real time): it is late.";
         let mut stored = Finding::new("serializable", AnomalyClass::G0, "").to_value();
         stored["sentence"] = format!("A cycle. {edge}").into();
-        stored["context"] = "No fault.\n\nThe log\none\ntwo\n\nMore".into();
+        stored["context"] = "No fault.\n\nWhat happened\none\ntwo\n\nMore".into();
         stored["blocked"] = serde_json::json!([{"operation": 0, "why": edge}]);
 
         let finding = Finding::from_json(&stored.to_string()).expect("a finding");
         assert_eq!([&finding.sentence, &finding.context], ["A cycle.", "No fault."]);
         assert_eq!(finding.cycle()[0].edge.kind, DependencyKind::RealTime);
+        assert_eq!(finding.sentence.first_sentence(), "A cycle");
+        assert_eq!(finding.excerpts[0].heading, Heading::Story);
         assert_eq!(finding.excerpts[0].text, "one\ntwo");
         assert_eq!(finding.to_value(), stored);
     }

@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 use std::fmt::{self, Display};
-use std::ops::{Add, AddAssign, Deref, Range};
+use std::ops::{Add, AddAssign, Range};
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,9 @@ macro_rules! text {
     ($format:literal $(, $argument:expr)* $(,)?) => {{
         #[allow(unused_imports, reason = "a text may have only typed arguments")]
         use $crate::text::PlainArgument as _;
-        $crate::Text::concat($crate::text::split_format!(($crate::text::Argument), $format $(, $argument)*))
+        $crate::Text::concat($crate::text::split_format!(
+            ($crate::text::Argument), ($crate::Text::full_stop()), $format $(, $argument)*
+        ))
     }};
 }
 
@@ -32,7 +34,7 @@ macro_rules! format_short {
     };
 }
 
-/// A text for people. It can be read like a `str`, and is stored as one.
+/// A text for people, which is stored as a string. It has no methods for searching, since its wording can change.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct Text {
@@ -54,6 +56,8 @@ pub enum Part {
     Label,
     /// The flag that sets this field of the checker's options.
     Limit(&'static str),
+    /// The end of a sentence.
+    FullStop,
 }
 
 #[doc(hidden)]
@@ -77,6 +81,16 @@ impl Text {
     /// Returns the label of an operation, which a page shows as code.
     pub fn label(label: &str) -> Self {
         Self::of_part(Part::Label, format!("`{label}`"))
+    }
+
+    /// Returns the end of a sentence.
+    pub fn full_stop() -> Self {
+        Self::of_part(Part::FullStop, ".".to_owned())
+    }
+
+    /// Returns true if it has no typed parts, like a text from a file or from a user's code.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.parts.is_empty()
     }
 
     /// Returns the items without anything between them.
@@ -148,11 +162,8 @@ impl Text {
 
     /// Returns the first sentence, without its full stop. Data does not end a sentence.
     pub fn first_sentence(&self) -> &str {
-        let is_wording = |at: &usize| !self.parts.iter().any(|(range, _)| range.contains(at));
-        let ends_sentence = |at: &usize| matches!(self.rendered.as_bytes().get(at + 1), None | Some(b' '));
-        let stops = self.rendered.match_indices('.').map(|(at, _)| at);
-        let end = stops.filter(ends_sentence).find(is_wording);
-        &self.rendered[..end.unwrap_or(self.rendered.len())]
+        let stop = self.parts.iter().find(|(_, part)| *part == Part::FullStop);
+        &self.rendered[..stop.map_or(self.rendered.len(), |(range, _)| range.start)]
     }
 
     /// Splits the text at the labels of operations. Every second item is a label, without its backticks.
@@ -186,6 +197,11 @@ impl Text {
     /// Returns the text as people read it.
     pub fn as_str(&self) -> &str {
         &self.rendered
+    }
+
+    /// Returns true if it says nothing.
+    pub fn is_empty(&self) -> bool {
+        self.rendered.is_empty()
     }
 }
 
@@ -305,14 +321,6 @@ impl From<Text> for String {
     }
 }
 
-impl Deref for Text {
-    type Target = str;
-
-    fn deref(&self) -> &str {
-        &self.rendered
-    }
-}
-
 impl AsRef<str> for Text {
     fn as_ref(&self) -> &str {
         &self.rendered
@@ -392,6 +400,7 @@ mod tests {
         let value = Value::from("`a`. b.");
         let sentence = text!("{} read {value} at 1.5 s. That is wrong.", Text::label("get `x"));
         assert_eq!(sentence.first_sentence(), "`get `x` read `a`. b. at 1.5 s");
+        assert_eq!(text!("{}.{value}", "No. 1").first_sentence(), "No. 1");
         assert_eq!(
             sentence.split_at_labels(),
             ["", "get `x", " read `a`. b. at 1.5 s. That is wrong."]

@@ -104,7 +104,7 @@ pub fn inline_within(name: &str, finding: &Finding, run: (&[FaultSummary], &[Lea
 }
 
 fn accessible_label(finding: &Finding) -> String {
-    words::clip(&finding.full_sentence(), 1_000)
+    words::clip(finding.full_sentence().as_str(), 1_000)
 }
 
 /// The lane of a client.

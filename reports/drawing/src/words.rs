@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use tribunal_history::report::{FaultSummary, RunOutcome};
 use tribunal_history::time::distance;
-use tribunal_history::{Ending, Fault, NodeId, Outcome, Property, PropertyClass, Report, Select, Value};
+use tribunal_history::{Ending, Fault, NodeId, Outcome, Property, PropertyClass, Report, Select, Text, Value};
 
 pub use tribunal_history::time::moment;
 
@@ -97,10 +97,9 @@ pub fn fault_name(fault: &FaultSummary) -> String {
 pub fn fault(fault: &FaultSummary) -> String {
     let mut text = fault_name(fault);
     if !fault.nodes.is_empty() {
-        let named = nodes(&fault.nodes);
         let _ = match &fault.fault {
-            Fault::DirectedLink { .. } => write!(text, " {}", named.replace(' ', " → ")),
-            _ => write!(text, " {named}"),
+            Fault::DirectedLink { .. } => write!(text, " {}", Text::join(&fault.nodes, " → ")),
+            _ => write!(text, " {}", nodes(&fault.nodes)),
         };
     }
     if let Fault::DirectedLink { from, to, .. } = &fault.fault {

@@ -29,7 +29,7 @@ pub fn markdown(summary: &CampaignSummary, notes: &Notes) -> String {
         words::run_outcome(summary.outcome),
         escape(&summary.headline),
         escape(&summary.name),
-        describe_seeds(summary),
+        describe_seeds(summary, "seed block"),
         match &summary.baseline {
             Some(baseline) => format!(" · compared with the campaign of {}", escape(baseline)),
             None => String::new(),

@@ -125,7 +125,7 @@ fn describe_occurrences(failure: &SeenFailure, summary: &CampaignSummary) -> Str
 }
 
 /// Returns the block of seeds, and the shard if there are several.
-fn describe_seeds(summary: &CampaignSummary) -> String {
+fn describe_seeds(summary: &CampaignSummary, block: &str) -> String {
     if summary.block == NO_BLOCK {
         return words::plural(summary.cases.iter().map(|case| case.runs).sum(), "seed");
     }
@@ -134,7 +134,7 @@ fn describe_seeds(summary: &CampaignSummary) -> String {
         1 => String::new(),
         of => format!(", shard {}/{of}", summary.shard.number),
     };
-    format!("seed block {}{part}", summary.block)
+    format!("{block} {}{part}", summary.block)
 }
 
 /// Returns one line for a job's output, without commands to the terminal or the CI service.

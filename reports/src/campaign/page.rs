@@ -26,11 +26,11 @@ pub fn page(summary: &CampaignSummary, notes: &Notes, is_listed: bool) -> String
         .map(|(heading, failures)| failure_group_view(heading, &failures, summary, notes));
     let facts = [
         match notes.is_search {
-            true => ("Search", Some(describe_seeds(summary).replace("seed block", "seed"))),
-            false if summary.block == NO_BLOCK => ("Sweep", Some(describe_seeds(summary))),
+            true => ("Search", Some(describe_seeds(summary, "seed"))),
+            false if summary.block == NO_BLOCK => ("Sweep", Some(describe_seeds(summary, "seed block"))),
             false => (
                 "Campaign",
-                Some(format!("{} · {}", summary.name, describe_seeds(summary))),
+                Some(format!("{} · {}", summary.name, describe_seeds(summary, "seed block"))),
             ),
         },
         (

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use tribunal_history::campaign::{CampaignSummary, FailureStatus, SeenFailure};
 
 use super::{Notes, describe_occurrences, failure_groups, sanitize_log_line};
-use crate::html::commands::program_name;
+use crate::stored::{is_run, program_name};
 use crate::text::shell_word;
 use crate::words::{plural, run_outcome};
 
@@ -72,7 +72,7 @@ fn failure_lines(failure: &SeenFailure, summary: &CampaignSummary, dir: &str, no
         if let Some(run) = &example.dir {
             let run = format!("{dir}/{run}");
             lines.push(format!("directory: {run}"));
-            if notes.is_search && failure.counts && example.command.contains(" run ") {
+            if notes.is_search && failure.counts && is_run(&example.command) {
                 lines.push(format!(
                     "shrink: {} shrink {} --trust",
                     program_name(&example.command),

@@ -44,7 +44,7 @@ pub(super) fn draw(name: &str, finding: &Finding) -> Option<Figure> {
             transaction,
         );
         let class = if edge.key.is_some() { "f-edge" } else { "f-edge order" };
-        canvas.titled(&words::clip(&edge.evidence, 1_000), |canvas| {
+        canvas.titled(&words::clip(edge.evidence.as_str(), 1_000), |canvas| {
             if index + 1 < cycle.len() {
                 canvas.line(class, [DOWN, y], [DOWN, y + ARROW - 8.0]);
                 canvas.path("f-head", &format!("M{DOWN} {}l-5 -9h10Z", number(y + ARROW - 1.0)));
@@ -56,12 +56,12 @@ pub(super) fn draw(name: &str, finding: &Finding) -> Option<Figure> {
                 canvas.polyline(class, way);
                 canvas.path("f-head", &format!("M{} {high}l9 -5v10Z", right + 1.0));
             }
-            canvas.text("name", [DOWN + 12.0, y + 22.0], &words::clip(&edge.label(), 38));
+            canvas.text("name", [DOWN + 12.0, y + 22.0], &words::clip(edge.label().as_str(), 38));
         });
         y += ARROW;
     }
     Some(Figure {
-        html: canvas.inline(y, &words::clip(&finding.sentence, 1_000)),
+        html: canvas.inline(y, &words::clip(finding.sentence.as_str(), 1_000)),
         caption: "An arrow means \"must come before\". The reads and writes in red cause the arrows.".to_owned(),
     })
 }

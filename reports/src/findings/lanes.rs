@@ -34,10 +34,6 @@ pub struct NodeLanes {
 impl NodeLanes {
     /// The name of the file, in the directory of a finding.
     pub const FILE: &str = "lanes.json";
-    /// The heading of the excerpt that tells what happened.
-    pub const STORY: &str = "What happened";
-    /// The heading of the excerpt with the main steps, in place of which the page has the lanes.
-    pub const STEPS: &str = "The steps before the violation";
 }
 
 impl Record for NodeLanes {
@@ -136,10 +132,16 @@ impl LaneNode {
 
     /// Returns its indexes, such as `last 9, applied 7`.
     pub fn indexes(&self) -> String {
-        self.status
-            .indexes()
-            .map(|(name, index)| format!("{name} {index}"))
-            .join(", ")
+        self.index_phrases().concat()
+    }
+
+    /// Returns the pieces of [`Self::indexes`] between which a line may break.
+    fn index_phrases(&self) -> Vec<String> {
+        let count = self.status.indexes().count();
+        let phrases = (1..)
+            .zip(self.status.indexes())
+            .map(|(number, (name, index))| format!("{name} {index}{}", if number < count { ", " } else { "" }));
+        phrases.collect()
     }
 
     /// Returns its role with its term.
@@ -244,7 +246,9 @@ fn frame(before: Option<&LaneStep>, step: &LaneStep, columns: &[&Column]) -> Tem
 
 fn row(before: Option<&LaneStep>, step: &LaneStep) -> TemplateValue {
     let cells = step.nodes.iter().enumerate().map(|(index, node)| {
-        let earlier = before.filter(|_| step.omitted_before == 0).and_then(|before| before.nodes.get(index));
+        let earlier = before
+            .filter(|_| step.omitted_before == 0)
+            .and_then(|before| before.nodes.get(index));
         let is_new = |describe: fn(&LaneNode) -> String| {
             let text = describe(node);
             (earlier.map(describe).as_ref() != Some(&text)).then_some(text)
@@ -259,7 +263,7 @@ fn row(before: Option<&LaneStep>, step: &LaneStep) -> TemplateValue {
         context! {
             class => classes.iter().filter(|(applies, _)| *applies).map(|(_, class)| class).join(" "),
             role => is_new(describe_state).unwrap_or_default(),
-            indexes => TemplateValue::from_iter(is_new(LaneNode::indexes).iter().flat_map(|text| text.split_inclusive(", "))),
+            indexes => TemplateValue::from_iter(is_new(LaneNode::indexes).iter().flat_map(|_| node.index_phrases())),
         }
     });
     context! {

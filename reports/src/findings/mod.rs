@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use minijinja::{Value as TemplateValue, context};
-use tribunal_history::finding::Excerpt;
+use tribunal_history::finding::{Excerpt, Heading};
 use tribunal_history::{Event, Finding, Picture, Report, Seq, Sequence};
 
 use crate::svg::{messages, sequence, timeline};
@@ -110,8 +110,8 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
         .and_then(|dir| lanes::view(dir, index + 1));
 
     let (story, mut excerpts): (Vec<_>, Vec<_>) =
-        finding.excerpts.iter().partition(|one| one.heading == NodeLanes::STORY);
-    excerpts.retain(|one| lanes.is_none() || one.heading != NodeLanes::STEPS);
+        finding.excerpts.iter().partition(|one| one.heading == Heading::Story);
+    excerpts.retain(|one| lanes.is_none() || one.heading != Heading::Steps);
     let data = context! {
         story => TemplateValue::from_iter(story.iter().flat_map(|one| one.text.lines()).map(sanitize_text)),
         lanes => lanes.map(|lanes| context! { stepper => lanes.stepper, picture => lanes.picture }),
@@ -126,8 +126,8 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
         edges => TemplateValue::from_iter(edges().take(cycle::EDGES_MAX).map(|edge| context! {
             from => edge.from,
             to => edge.to,
-            kind => sanitize_text(&edge.label()),
-            evidence => sanitize_text(&edge.evidence),
+            kind => sanitize_text(edge.label().as_str()),
+            evidence => sanitize_text(edge.evidence.as_str()),
         })),
         operations => operations.map(TemplateValue::from_safe_string),
         statements => extras.dir.filter(|_| is_drawn).and_then(|dir| crate::statements::script_for_finding(dir, finding)),
@@ -150,7 +150,7 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
 }
 
 fn excerpt_view(Excerpt { heading, text }: &Excerpt) -> TemplateValue {
-    context! { heading => sanitize_text(heading), text => Vec::from_iter(text.lines().map(sanitize_text)).join("\n") }
+    context! { heading => sanitize_text(&heading.to_string()), text => Vec::from_iter(text.lines().map(sanitize_text)).join("\n") }
 }
 
 /// A picture with its caption.

@@ -59,7 +59,7 @@ pub(super) fn draw(name: &str, finding: &Finding) -> Option<Figure> {
     let rows = rows_around_revision(responses, violation.revision, finding.class);
     let picture = |name: &str, width| {
         let (canvas, height) = draw_revision_chart(name, width, (start, violation.revision), &rows, finding.class);
-        canvas.inline(height, &words::clip(&finding.sentence, 1_000))
+        canvas.inline(height, &words::clip(finding.sentence.as_str(), 1_000))
     };
     let mut caption =
         "The rows show what the watch received, in order of arrival. Each dot is an event, labeled with its key."

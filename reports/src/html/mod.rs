@@ -13,7 +13,7 @@ use minijinja::{Environment, UndefinedBehavior, Value as TemplateValue, context}
 use sha2::{Digest as _, Sha256};
 use tribunal_history::{Event, Report, Sequence};
 
-pub(crate) mod commands;
+mod commands;
 mod context;
 mod lanes;
 pub(crate) mod log_text;

@@ -12,6 +12,7 @@ use tribunal_history::{Outcome, Property, PropertyClass, Report};
 use super::context::{FindingContext, RunData};
 use super::log_text::ShortLine;
 use super::timeline::EncodedTimeline;
+use crate::stored;
 use crate::terminal::REPRODUCE;
 use crate::words;
 
@@ -124,7 +125,7 @@ fn banner_facts(run: &RunData<'_>) -> Vec<TemplateValue> {
         (count(|counts| counts.info), "indeterminate"),
     ];
     let outcomes = outcomes.map(|(count, outcome)| (count > 0).then(|| format!("{} {outcome}", words::grouped(count))));
-    let defect = match report.commands.iter().any(|command| command.contains(" --lie")) {
+    let defect = match stored::Commands::of(report).has_lie() {
         true => "Falsified responses (--lie)",
         false => "Planted defect",
     };
@@ -133,12 +134,10 @@ fn banner_facts(run: &RunData<'_>) -> Vec<TemplateValue> {
         clients,
         (summary.duration_ns > 0 && operations > 0).then(|| words::duration(summary.duration_ns)),
     ];
-    // Such as "volatile: unsynced writes are lost with the process".
-    let disk = summary.disk.as_deref().and_then(|disk| disk.split_once(':'));
     let system = [
         Some(summary.system.clone()),
         some(summary.nodes, "node"),
-        disk.map(|(name, _)| format!("{name} disk")),
+        stored::disk_kind(summary).map(|kind| format!("{kind} disk")),
     ];
     let facts = [
         ("System", joined(&system)),

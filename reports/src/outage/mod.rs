@@ -18,6 +18,7 @@ use tribunal_history::{
 use crate::html::log_text::{Level, ShortLine};
 use crate::html::logs::node_log;
 use crate::log_clues::is_routine;
+use crate::stored::without_code;
 use crate::words::{self, moment, plural};
 
 mod stored;
@@ -46,15 +47,6 @@ const RECURRING_SHOWN: usize = 6;
 
 /// Maximum length of a quoted line or error, in characters.
 const QUOTE_CHARS_MAX: usize = 300;
-
-/// Removes a prefix such as `error 11 (temporarily-unavailable): `, which a client program gives to any error.
-fn without_code(text: &str) -> &str {
-    let rest = text
-        .strip_prefix("error ")
-        .filter(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
-    rest.and_then(|rest| rest.split_once("): "))
-        .map_or(text, |(_, message)| message)
-}
 
 /// Returns the heading of a finding, in lower case.
 pub(crate) fn title(finding: &Finding) -> &str {

@@ -310,7 +310,7 @@ fn describe_violation(violation: &Violation) -> String {
 }
 
 fn counterexample_finding(scope: &Scope, violation: &Violation) -> Finding {
-    let sentence = format!(
+    let sentence = text!(
         "In the model, {}. Search limits: {scope}.",
         describe_violation(violation)
     );

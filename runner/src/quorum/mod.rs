@@ -278,7 +278,7 @@ impl Quorum {
             false if part.is_first => QuorumExperiment::Measure { silence: self.silence },
             false => QuorumExperiment::Confirm { silence: self.silence },
         };
-        let mut name = plural(nodes.into(), "node").replace(' ', "-");
+        let mut name = format!("{nodes}-node{}", if nodes == 1 { "" } else { "s" });
         name.extend(
             part.workload
                 .as_ref()

@@ -159,7 +159,6 @@ pub(crate) fn print_json_record(record: &impl Record) {
 pub(crate) fn print_above_bar(bar: Option<&ProgressBar>, line: &str) {
     match bar {
         Some(bar) if !bar.is_finished() => bar.println(terminal::colored_for_stderr(&printed(line))),
-        _ if line.starts_with("warning:") => say!("{line}"),
         _ => status!("{line}"),
     }
 }

@@ -159,8 +159,7 @@ impl RerunCommand {
                 Vec::new(),
             );
         }
-        let recorded = report.and_then(|report| report.commands.first());
-        if let Some(command) = recorded.filter(|command| command.contains(" cargo test")) {
+        if let Some(command) = report.and_then(|report| tribunal_reports::stored::Commands::of(report).rust_test()) {
             bail!("a Rust test made this run; repeat it with: {command}");
         }
         if dir.join("run.json").exists() {
@@ -186,7 +185,7 @@ impl RerunCommand {
             let words = ["run", "--from", path].map(str::to_owned).into_iter();
             return recipe(RunKind::Processes, words.chain(untrusted.clone()).collect(), untrusted);
         }
-        let Some(command) = recorded else {
+        let Some(command) = report.and_then(|report| report.commands.first()) else {
             bail!("it is not a run directory; `{} list runs` shows yours", program());
         };
         let words = shlex::split(command).unwrap_or_default();

@@ -170,7 +170,11 @@ fn a_finding_keeps_its_files_and_can_be_repeated() {
     );
     assert!(!run.join("workers").exists());
     let report = Report::load(&run.join("report.json")).expect("the report");
-    assert!(report.findings[0].sentence.len() < 700, "{:?}", report.findings[0]);
+    assert!(
+        report.findings[0].sentence.as_str().len() < 700,
+        "{:?}",
+        report.findings[0]
+    );
     assert!(
         report.commands[0].contains(" crash-test --filesystem posix --seed 1 --system"),
         "{:?}",

@@ -267,10 +267,10 @@ impl Lifecycles {
         self.simulator.crash(node, crash)
     }
 
-    /// Announces an armed crash: the node's next end is recorded with this description, unless the node reports a
+    /// Announces an armed crash: the node's next end is recorded as a crash at this place, unless the node reports a
     /// reason of its own.
-    pub(super) fn expect_crash(&self, node: NodeId, detail: String) {
-        self.lock().expected.insert(node, detail);
+    pub(super) fn expect_crash(&self, node: NodeId, place: String) {
+        self.lock().expected.insert(node, place);
     }
 
     /// Returns whether an armed crash of the node is still pending.
@@ -374,10 +374,11 @@ impl Lifecycles {
             return;
         }
         if why == PANICKED
-            && let Some(detail) = self.take_expected_crash(node)
+            && let Some(place) = self.take_expected_crash(node)
         {
             if self.mark_down(node, incarnation, true) {
-                let name = detail.replace("it crashed", "crashes").replace(' ', "-");
+                let name = format!("crashes-{}", place.replace(' ', "-"));
+                let detail = format!("it crashed {place}");
                 *self.lock().ends.entry(name).or_default() += 1;
                 self.recorder.node(node, incarnation, NodeState::Killed, &detail);
             }

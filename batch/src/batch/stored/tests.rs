@@ -21,7 +21,7 @@ pub(crate) fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
         let finding = report.findings.iter().find(|finding| finding.property == property.id());
         if outage::PROPERTIES.contains(&property.id()) && property.causes().is_empty() {
             property.set_causes(vec![Cause::of_error(finding.and_then(outage::cause))]);
-        } else if let Some(promise) = finding.and_then(|finding| promise_in(&finding.sentence)) {
+        } else if let Some(promise) = finding.and_then(|finding| promise_in(finding.sentence.as_str())) {
             property.amend(|violation| violation.with_promise(promise));
         }
     }

@@ -39,6 +39,8 @@ pub struct Tally {
     plan: CampaignPlan,
     kind: BatchKind,
     cases: Vec<CaseSummary>,
+    /// The systems that the runs of each case have tested.
+    systems: Vec<Vec<String>>,
     /// The properties of each case.
     sums: Vec<PropertySum>,
     /// Those sums, once all runs were added.
@@ -102,6 +104,7 @@ impl Tally {
             kind: BatchKind::Campaign,
             sums: vec![PropertySum::default(); cases.len()],
             properties: Vec::new(),
+            systems: vec![Vec::new(); cases.len()],
             chances: vec![Chances::default(); cases.len()],
             cases,
             failures: BTreeMap::new(),
@@ -123,11 +126,10 @@ impl Tally {
         case.failing += u64::from(!run.failures.is_empty());
         case.ok += run.ok;
         case.took_ms += run.took_ms;
-        if !run.system.is_empty() && !case.system.split(", ").any(|system| system == run.system) {
-            if !case.system.is_empty() {
-                case.system.push_str(", ");
-            }
-            case.system.push_str(&run.system);
+        let systems = &mut self.systems[run.case];
+        if !run.system.is_empty() && !systems.contains(&run.system) {
+            systems.push(run.system.clone());
+            case.system = systems.join(", ");
         }
         self.sums[run.case].add_run(run.outcome, &run.properties);
         self.chances[run.case].add(run);

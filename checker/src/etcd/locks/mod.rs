@@ -429,7 +429,11 @@ mod tests {
     fn never_granted_lock_is_reported_as_untested() {
         let never = check_history(&[]);
         assert_eq!(never.outcome, Outcome::Vacuous);
-        assert!(never.detail.starts_with("no lock was ever granted"), "{}", never.detail);
+        assert!(
+            never.detail.as_str().starts_with("no lock was ever granted"),
+            "{}",
+            never.detail
+        );
     }
 
     #[test]
@@ -438,6 +442,7 @@ mod tests {
         assert_eq!(lost.outcome, Outcome::Pass);
         assert!(
             lost.detail
+                .as_str()
                 .contains("1 unguarded write overwrote another, which is expected"),
             "{}",
             lost.detail

@@ -249,11 +249,15 @@ fn list_plus_later_events_must_equal_next_list() {
     let last = list(6, r#"["k3","6",6,6,1,0]"#);
     let verdict = check_history(&[first.clone(), last, watched(events(&[E4, E5, E6]))]);
     assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
-    assert!(verdict.detail.contains("; 1 list "), "{}", verdict.detail);
+    assert!(verdict.detail.as_str().contains("; 1 list "), "{}", verdict.detail);
     // No known request changed this key, so it only appears in the list.
     let other = list(6, r#"["k3","6",6,6,1,0],["k5","",0,0,0,0]"#);
     let verdict = check_history(&[first, other, watched(events(&[E4, E5, E6]))]);
-    let sentences: Vec<&str> = verdict.findings.iter().map(|finding| &*finding.sentence).collect();
+    let sentences: Vec<&str> = verdict
+        .findings
+        .iter()
+        .map(|finding| finding.sentence.as_str())
+        .collect();
     assert!(
         sentences.iter().any(|one| one.contains("k5 was absent")),
         "{sentences:?}"

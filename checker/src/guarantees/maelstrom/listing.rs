@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value, text};
 
-use super::{Guarantee, History, NO_WRITES, Violations};
+use super::{Guarantee, History, Violations};
 use crate::spec::fields::abbreviate_value;
 use crate::spec::{Fields, ParseOperation};
 
@@ -57,7 +57,7 @@ impl Guarantee for ListingGuarantee {
         }
         let count = |function| history.successful_operations(function).count();
         Ok(match history.missing_final_reads("list") {
-            _ if count("add") == 0 => (Outcome::Vacuous, NO_WRITES.to_owned()),
+            _ if count("add") == 0 => found.no_writes(),
             Some(reason) => (Outcome::Vacuous, reason),
             None => {
                 let adds = plural(count("add"), "write");

@@ -46,8 +46,6 @@ pub(crate) use set::{Broadcast, GSet, Set, find_phantom_elements};
 /// Most findings of one class.
 const FINDINGS_OF_CLASS_MAX: usize = 3;
 
-const NO_WRITES: &str = "no write was acknowledged";
-
 /// The guarantee of one workload.
 pub(crate) trait Guarantee {
     /// The name of the specification in flags and files.
@@ -325,10 +323,11 @@ fn check_objects<'a, G: Guarantee>(
 ) -> Result<(Outcome, String), ParseOperation> {
     let mut results = Vec::new();
     for object in objects {
+        found.lacks_writes = false;
         let (outcome, detail) = G::check(object, found)?;
         let rank = match outcome {
             // A key without acknowledged writes cannot have lost any.
-            Outcome::Vacuous if detail == NO_WRITES => 0,
+            Outcome::Vacuous if found.lacks_writes => 0,
             Outcome::Vacuous if G::MUST_AGREE => 1,
             Outcome::Pass => 2,
             Outcome::Vacuous => 3,
@@ -362,9 +361,17 @@ pub(crate) struct Violations<'a> {
     counts: BTreeMap<&'static str, usize>,
     /// The part of the history in which a violation would not have shown.
     unchecked: Option<String>,
+    /// True if the object that was checked last has no acknowledged write.
+    lacks_writes: bool,
 }
 
 impl<'a> Violations<'a> {
+    /// Returns the result for an object without acknowledged writes.
+    fn no_writes(&mut self) -> (Outcome, String) {
+        self.lacks_writes = true;
+        (Outcome::Vacuous, "no write was acknowledged".to_owned())
+    }
+
     fn count(&self) -> usize {
         self.counts.values().sum()
     }

@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 use itertools::Itertools as _;
 use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Seq, Text, text};
 
-use super::{FinalRead, Guarantee, History, NO_WRITES, Violations, is_read};
+use super::{FinalRead, Guarantee, History, Violations, is_read};
 use crate::spec::ParseOperation;
 use crate::spec::fields::abbreviate_value;
 
@@ -110,7 +110,7 @@ pub(super) fn check_replicated_object<'a, R: ReplicatedObject>(
             .writes()
             .any(|write| write.ending == Ending::Ok && R::has_effect(write))
         {
-            (Outcome::Vacuous, NO_WRITES.to_owned())
+            found.no_writes()
         } else if let Some(reason) = missing_reads {
             (Outcome::Vacuous, reason)
         } else if reads.is_empty() {

@@ -113,7 +113,7 @@ fn stable_latencies_end_at_the_last_stale_read() {
     let rows = [ONE, TWO, read(2, "[2]"), read(2, "[2]"), FINAL, read(2, "[1,2]")];
     let result = check_guarantee::<Broadcast>(&events(&rows), &Options::default()).expect("a well-formed history");
     let expected = "stable-latencies {0 0, 0.5 6, 0.95 6, 0.99 6, 1 6} ms";
-    assert!(result.detail.ends_with(expected), "{}", result.detail);
+    assert!(result.detail.as_str().ends_with(expected), "{}", result.detail);
 }
 
 #[test]

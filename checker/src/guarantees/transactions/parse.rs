@@ -125,10 +125,11 @@ impl<'a> ReadResult<'a> {
 /// For people; of a long list, its end.
 impl fmt::Display for ReadResult<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&match self.kind {
+        let text = match self.kind {
             ObjectKind::Lists => text!("[{}]", format_elements(self.elements)),
             ObjectKind::Registers => format_value(self.value()),
-        })
+        };
+        f.write_str(text.as_str())
     }
 }
 

@@ -26,7 +26,7 @@ use std::hash::{Hash, Hasher};
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use tribunal_history::text::{shorten, shorten_phrase};
+use tribunal_history::text::shorten_phrase;
 use tribunal_history::{Ending, Operation, Value};
 
 use super::{Class, ParseOperation, Passage, Recorded, Spec};
@@ -549,12 +549,7 @@ impl<S: Recorded> Reader for SpecReader<S> {
     }
 
     fn label(&self, operation: &Operation) -> String {
-        let label = S::label(operation);
-        let key = operation_key(operation).filter(|key| S::HAS_KEYS && !label.contains(key));
-        shorten_phrase(match key.map(|key| shorten(key.to_owned())) {
-            Some(key) if !label.contains(&key) => format!("{label} {key}"),
-            _ => label,
-        })
+        shorten_phrase(S::label(operation))
     }
 
     fn refusal(&self, state: &Erased, op: &Op, ret: &Ret) -> Option<String> {

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_history::{Ending, Operation, Seq, Value};
+use tribunal_history::{Ending, Operation, Seq, Text, Value, text};
 use tribunal_maelstrom::ErrorCode;
 use tribunal_workload::stored::stored_error;
 
@@ -74,26 +74,26 @@ fn is_rejected_by_condition(operation: &Operation) -> bool {
 }
 
 /// Describes what is wrong with the result of a conditional request that met one of these writes.
-fn describe_contradiction(operation: &Operation, met: &[Option<&Operation>]) -> Option<String> {
+fn describe_contradiction(operation: &Operation, met: &[Option<&Operation>]) -> Option<Text> {
     let key = operation.input.get("key")?;
     let expected = operation.input.get("expect")?;
     let mut values = met.iter().map(|write| written_value(*write));
     let state = if expected.is_null() {
-        "was absent".to_owned()
+        "was absent".into()
     } else {
-        format!("had the value {expected}")
+        text!("had the value {expected}")
     };
 
     if is_rejected_by_condition(operation) && values.clone().all(|value| value == expected) {
-        return Some(format!(
+        return Some(text!(
             "A conditional write of key {key} was rejected although its condition was true. The key {state}, and no \
              concurrent or indeterminate write could have changed that. The response was: {}",
-            stored_error(operation.cause.as_ref()?)?.1
+            Text::quote(stored_error(operation.cause.as_ref()?)?.1)
         ));
     }
     let has_deleted = operation.ending == Ending::Ok && operation.function == "remove";
     (has_deleted && values.all(|value| value != expected && !value.is_null())).then(|| {
-        format!(
+        text!(
             "A conditional delete of key {key} succeeded although its condition was false. It required the value \
              {expected}, but the key had another one during the whole request."
         )
@@ -130,7 +130,7 @@ impl Check for ConditionCheck {
             } else if let Some(met) = key.record_completion(operation) {
                 checked += 1;
                 if let Some(sentence) = describe_contradiction(operation, &met) {
-                    return CheckResult::violation(sentence, met.into_iter().flatten().chain([operation]));
+                    return CheckResult::violation_with_text(sentence, met.into_iter().flatten().chain([operation]));
                 }
             }
         }

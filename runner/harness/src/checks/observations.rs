@@ -195,9 +195,6 @@ pub(super) fn invariant_property(judged: &PropertyResult) -> Assessed {
     )
 }
 
-/// The detail of the property `final-reads` in a run that was cut short.
-pub(crate) const ENDED_BEFORE_FINAL_READS: &str = "the run ended before its final reads";
-
 /// Returns the property that each key was read through each node at the end, which shows writes that were lost late.
 pub(super) fn final_reads_property(seen: &Observations, served: &[NodeId], is_required: bool) -> Assessed {
     let reads = seen.final_reads.as_deref().unwrap_or_default();
@@ -208,7 +205,7 @@ pub(super) fn final_reads_property(seen: &Observations, served: &[NodeId], is_re
         .map(|node| format!("{} on {}", counted(node.unread.len(), "key"), node.node))
         .collect();
     let assessment = if reads.is_empty() {
-        Assessment::untested(ENDED_BEFORE_FINAL_READS).fail_if_required_and_untested(is_required && seen.is_cut_short)
+        Assessment::untested("no final reads were made").fail_if_required_and_untested(is_required && seen.is_cut_short)
     } else if !unread.is_empty() {
         let is_one_down = reads.iter().any(|node| !node.unread.is_empty() && node.read.is_empty());
         let (reason, remedy) = match is_one_down && !seen.unexpected_exits.is_empty() {

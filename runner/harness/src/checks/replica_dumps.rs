@@ -279,7 +279,7 @@ mod tests {
         let differ = node_dumps([&["1", "2"], &["1"], &["1", "2"]]);
         assert_eq!(differ.assess().verdict(), Outcome::Fail);
         assert_eq!(
-            differ.finding(7).map(|finding| finding.sentence).as_deref(),
+            differ.finding(7).map(|finding| finding.sentence.to_string()).as_deref(),
             Some(
                 "The replicas diverged. At the end of the run, n1 has 2 entries, n2 has 1 entry, n3 has 2 entries; 1 is \
                  missing from some nodes, for example \"2\", which is present on n1 and n3, but absent on n2."

@@ -270,7 +270,7 @@ impl OnlineCheck {
         let whole = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let operations = whole(self.totals.total());
         let finding = self.first_violation.as_ref().map(|violation| {
-            let sentence = format!(
+            let sentence = tribunal_history::text!(
                 "The operation {} ended at {}, and {}.",
                 shorten(violation.operation.clone()),
                 moment(violation.time_ns),

@@ -259,7 +259,7 @@ fn recovery_report_lists_only_nodes_that_served_requests() {
     assert_eq!(recovery[0].detail(), "n1 completed a write and a read within 0.00 s");
     assert_eq!(reads[0].detail(), "3 reads, all served by n1");
     for property in [&recovery[0], &reads[0]] {
-        assert!(!property.title().as_text_to_render().contains("node"));
+        assert!(!property.title().as_text_to_render().as_str().contains("node"));
     }
     BuiltInProperty::Recovery.assert_expected_outcomes(recovery);
     BuiltInProperty::FinalReads.assert_expected_outcomes(reads);

@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use tribunal_checker::{CheckError, Consistency, HistoryVerdict, Options, Specification, convergence, explain};
 use tribunal_history::Property;
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, Blocked, Ending, Event, Finding, Operation, Outcome, PropertyClass, Value};
+use tribunal_history::{AnomalyClass, Blocked, Ending, Event, Finding, Operation, Outcome, PropertyClass, Text, Value};
 
 use crate::support::counted;
 use crate::verdict::Assessed;
@@ -103,7 +103,11 @@ impl CheckResult {
 
     /// The property is violated. `sentence` says what happened, and the report draws `operations` on a timeline.
     pub fn violation<'a>(sentence: impl Into<String>, operations: impl IntoIterator<Item = &'a Operation>) -> Self {
-        let mut finding = Finding::new("", AnomalyClass::BrokenPromise, sentence.into());
+        Self::violation_with_text(Text::from(sentence.into()), operations)
+    }
+
+    pub(crate) fn violation_with_text<'a>(sentence: Text, operations: impl IntoIterator<Item = &'a Operation>) -> Self {
+        let mut finding = Finding::new("", AnomalyClass::BrokenPromise, sentence);
         let drawn = operations
             .into_iter()
             .map(|operation| explain::labelled(operation, operation_label(operation)));
@@ -120,7 +124,7 @@ impl CheckResult {
                 operation,
                 why: "the violation became certain with this operation".into(),
             }));
-        let result = Self::new(Assessment::violated(finding.sentence.clone()).with_quote(&finding.sentence));
+        let result = Self::new(Assessment::violated(finding.sentence.clone()).with_quote(finding.sentence.as_str()));
         Self {
             findings: vec![finding],
             ..result

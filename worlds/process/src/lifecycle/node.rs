@@ -142,6 +142,6 @@ impl UnexpectedExit {
 
 impl std::fmt::Display for UnexpectedExit {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.describe())
+        f.write_str(self.describe().as_str())
     }
 }

@@ -37,8 +37,7 @@ impl SimTarget {
             Moment::Polls { polls } => {
                 for &node in nodes {
                     if self.simulator.crash_after_polls(node, *polls, crash) {
-                        self.lifecycles
-                            .expect_crash(node, "it crashed where it waited".to_owned());
+                        self.lifecycles.expect_crash(node, "where it waited".to_owned());
                         reached = true;
                     }
                 }
@@ -70,8 +69,7 @@ impl SimTarget {
     pub(super) fn arm_crash(&self, node: NodeId, point: Point, passes: u64, crash: Crash) -> bool {
         let is_armed = self.simulator.crash_at(node, point.name, passes, crash);
         if is_armed {
-            self.lifecycles
-                .expect_crash(node, format!("it crashed at {}", point.name));
+            self.lifecycles.expect_crash(node, format!("at {}", point.name));
         }
         is_armed
     }

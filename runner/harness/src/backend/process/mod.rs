@@ -316,9 +316,9 @@ impl BackendDriver for System {
         let text = match (&seen.narrowed, ended_lease) {
             (Some(minimal), _) => {
                 let key = minimal.finding.key.as_deref().unwrap_or_default();
-                reproduce::members_differ(tested, &minimal.finding.sentence, &minimal.asked, key)
+                reproduce::members_differ(tested, minimal.finding.sentence.as_str(), &minimal.asked, key)
             }
-            (None, Some(finding)) => reproduce::lease_ended(tested, &finding.sentence),
+            (None, Some(finding)) => reproduce::lease_ended(tested, finding.sentence.as_str()),
             (None, None) => return Ok(()),
         };
         let path = dir.join(reproduce::FILE);

@@ -21,7 +21,6 @@ pub use self::headline::headline;
 use self::lanes::ClusterView;
 use self::power_failures::PowerFailures;
 use super::results::{RenderedTest, TestResults};
-use crate::checks::observations::ENDED_BEFORE_FINAL_READS;
 use crate::checks::status::StatusLog;
 use crate::verdict::outcome::ExitPolicy;
 use crate::verdict::{Assessed, Cause, Excuse, Note, TestFailure, harness_status};
@@ -100,11 +99,9 @@ fn detail_from(note: &Note, assessed: &Assessed) -> String {
     let mut detail = sentence(note);
     let Some(gap) = assessed.gap() else { return detail };
 
-    match gap.excuse() {
-        // Whatever ended the run is the true reason, so no other remedy applies.
-        Some(Excuse::EndedEarly) if detail == ENDED_BEFORE_FINAL_READS => return detail,
-        Some(Excuse::EndedEarly) => return format!("the run ended early: {detail}"),
-        _ => {}
+    // Whatever ended the run is the true reason, so no other remedy applies.
+    if gap.excuse() == Some(Excuse::EndedEarly) {
+        return format!("the run ended early: {detail}");
     }
     detail.extend(gap.remedy().map(|remedy| format!("; {}", remedy.as_text_to_render())));
     if gap.can_be_allowed() {

@@ -6,12 +6,13 @@ use std::ops::Range;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_history::FaultKind;
+use tribunal_history::names::UnknownName;
 use tribunal_nemesis::Script;
 use tribunal_nemesis::sequence::Role;
 
 use super::Spanned;
 use super::command::{Words, parse_command};
-use super::error::{SpannedError, unknown_name_message};
+use super::error::SpannedError;
 use super::{FaultCommands, Nodes};
 use crate::system::declared::function::{ADD_MEMBER, LIST_MEMBERS, REMOVE_MEMBER};
 use crate::system::template::Template;
@@ -131,8 +132,8 @@ fn check_name(name: &Spanned<String>, is_described: bool) -> Result<(), SpannedE
     } else if is_group || ["all", "none", "defragment"].contains(&text) || Script::named(text).is_some() {
         format!("--nemesis {text} already has a meaning; choose another name, or that of a single kind such as isolate")
     } else {
-        let typo = unknown_name_message("fault", text, FaultKind::ALL.map(FaultKind::stored_name));
-        if is_described || !typo.contains("did you mean") {
+        let typo = UnknownName::new("fault", text, FaultKind::ALL.map(FaultKind::stored_name));
+        if is_described || typo.suggestion().is_none() {
             return Ok(());
         }
         format!("{typo} To define a new fault with this name, describe it with the key `about`")

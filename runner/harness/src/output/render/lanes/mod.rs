@@ -13,6 +13,7 @@ use std::path::Path;
 
 use itertools::Itertools as _;
 use tribunal_history::fault::FaultRole;
+use tribunal_history::finding::Heading;
 use tribunal_history::operation::pair;
 use tribunal_history::text::{listed, plural};
 use tribunal_history::time::moment;
@@ -171,8 +172,8 @@ impl<'a> ClusterView<'a> {
         let lines = lines.collect_vec();
         let lanes = self.lanes(nearest_steps(steps, &subject, LANE_STEPS_MAX), &subject);
 
-        finding.add_excerpt(NodeLanes::STORY, &story);
-        finding.add_excerpt(NodeLanes::STEPS, &lines);
+        finding.add_excerpt(Heading::Story, &story);
+        finding.add_excerpt(Heading::Steps, &lines);
         Some(lanes)
     }
 

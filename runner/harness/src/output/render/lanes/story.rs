@@ -85,13 +85,8 @@ fn describe_request(course: &ClusterCourse<'_>, operation: &DrawnOperation) -> S
         Ending::Info => "got no definite response".to_owned(),
     };
     let server = describe_node(course, operation.node, operation.invoked_ns);
-    let article = if operation.label.starts_with(&operation.function) {
-        "The "
-    } else {
-        ""
-    };
     format!(
-        "{article}{} was sent to {server} at {}, and {outcome}.",
+        "The operation {} was sent to {server} at {}, and {outcome}.",
         operation.label,
         moment(operation.invoked_ns)
     )

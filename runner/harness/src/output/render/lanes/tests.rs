@@ -114,10 +114,10 @@ fn violations_from_one_move_are_one_finding_with_their_story() {
         finding.full_context().trim().lines().collect_vec(),
         [
             "What happened",
-            "The write a was sent to n1 (leader) at 1.500 s, and succeeded at 1.505 s.",
+            "The operation write a was sent to n1 (leader) at 1.500 s, and succeeded at 1.505 s.",
             "Until then, only n1 and n3 could have it: n2 was out of reach.",
             "At 2.500 s, n2 became leader, connected to n3.",
-            "The read a was sent to n2 (leader) at 3.000 s, and succeeded at 3.005 s.",
+            "The operation read a was sent to n2 (leader) at 3.000 s, and succeeded at 3.005 s.",
             "So n2 is the first leader that was seen to lack the write, which had not reached it by the response.",
             "Requests from the same move show the same on b.",
             "",
