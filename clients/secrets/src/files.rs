@@ -1,9 +1,14 @@
 //! Removes the marked secrets from the files that programs have written.
 
+use std::convert::identity;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+
+use flate2::Compression;
+use flate2::read::MultiGzDecoder;
+use flate2::write::GzEncoder;
 
 use crate::HIDDEN;
 use crate::search::{Reach, SecretSet, merged};
@@ -46,9 +51,22 @@ pub fn hide_in_files(directory: &Path, selects: impl Fn(&Path) -> bool) -> io::R
     first_error.map_or(Ok(changed), Err)
 }
 
-/// Returns true if the file had a secret. It is replaced, not overwritten, since it may be a hard link to a user's file.
+/// Returns true if the file had a secret, also within a compressed one such as a rotated log.
 fn hide_in_file(secrets: &SecretSet, path: &Path) -> io::Result<bool> {
-    if !copy_without_secrets(secrets, File::open(path)?, io::sink())? {
+    let is_compressed = path.extension().is_some_and(|extension| extension == "gz");
+    let decode = |file| UntilDamage(MultiGzDecoder::new(file));
+    let encode = |file| GzEncoder::new(file, Compression::fast());
+    Ok(is_compressed && rewrite(secrets, path, decode, encode)? || rewrite(secrets, path, identity, BufWriter::new)?)
+}
+
+/// Returns true if the file had a secret. It is replaced, not overwritten, since it may be a hard link to a user's file.
+fn rewrite<R: Read, W: Write>(
+    secrets: &SecretSet,
+    path: &Path,
+    reader: impl Fn(File) -> R,
+    writer: impl Fn(File) -> W,
+) -> io::Result<bool> {
+    if !copy_without_secrets(secrets, reader(File::open(path)?), io::sink())? {
         return Ok(false);
     }
 
@@ -57,7 +75,19 @@ fn hide_in_file(secrets: &SecretSet, path: &Path) -> io::Result<bool> {
     fs::remove_file(path)?;
     let copy = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     copy.set_permissions(original.metadata()?.permissions())?;
-    copy_without_secrets(secrets, original, BufWriter::new(copy))
+    copy_without_secrets(secrets, reader(original), writer(copy))
+}
+
+/// Ends a compressed stream where it cannot be decoded. Kills and power failures leave such files.
+struct UntilDamage<R>(R);
+
+impl<R: Read> Read for UntilDamage<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.0.read(buffer) {
+            Err(error) if error.raw_os_error().is_none() => Ok(0),
+            result => result,
+        }
+    }
 }
 
 /// Copies a stream in bounded memory, and returns true if it had a secret.

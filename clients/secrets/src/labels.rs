@@ -56,7 +56,12 @@ pub(crate) fn secrets_in_setting(name: &str, value: &str) -> Vec<(String, Reach)
     let mut secrets = secrets_in_text(value);
     if is_label(name) {
         let lines = without_scheme(value).lines().filter(|line| is_literal(line));
-        secrets.extend(lines.map(|line| (line.to_owned(), Reach::of(line))));
+        // A store may print the value of a cookie without its name.
+        let cookies = value
+            .split(';')
+            .filter_map(|cookie| Some(cookie.split_once('=')?.1.trim()));
+        let all = lines.chain(cookies.filter(|cookie| is_literal(cookie) && looks_random(cookie)));
+        secrets.extend(all.map(|secret| (secret.to_owned(), Reach::of(secret))));
     }
     secrets
 }
@@ -74,7 +79,8 @@ pub(crate) fn secrets_in_text(text: &str) -> Vec<(String, Reach)> {
 
     for name in text.split(|c| !is_name_character(c)).filter(|name| !name.is_empty()) {
         let start = name.as_ptr().addr() - text.as_ptr().addr();
-        let (before, after) = (&text[..start], &text[start + name.len()..]);
+        let before = &text[..start];
+        let after = &text[start + name.len()..];
 
         let mut candidates = Vec::new();
         if is_label(name) {

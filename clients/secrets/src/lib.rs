@@ -8,7 +8,7 @@
 //!
 //! The marks belong to the process, like the environment that every program inherits.
 //!
-//! Left out: a secret that a program has transformed, for example into Base64.
+//! Left out: a secret that a program has transformed in another way, for example into a hash or a ZIP file.
 #![doc(hidden)]
 
 mod files;
@@ -88,6 +88,9 @@ fn add_marks(mut secrets: Vec<(String, Reach)>) {
     let set = Arc::make_mut(marked.get_or_insert_default());
     for (text, reach) in secrets {
         set.insert(&text, reach);
+        for form in search::base64_forms(&text).filter(|_| reach > Reach::AfterLabel) {
+            set.insert(&form, Reach::Anywhere);
+        }
     }
     HAS_MARKS.store(true, Ordering::Release);
 }

@@ -4,6 +4,9 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
 use crate::HIDDEN;
 use crate::labels::follows_label;
 
@@ -19,6 +22,9 @@ const DIGITS_MIN: usize = 6;
 
 /// A longer run of lowercase letters is unlikely to occur by chance.
 const WORD_LETTERS_MAX: usize = 8;
+
+/// The Base64 of a shorter secret is too likely to occur by chance.
+const BASE64_BYTES_MIN: usize = 6;
 
 /// Each level of quoting doubles the backslashes, and this allows four.
 const BACKSLASHES_MAX: usize = 16;
@@ -104,7 +110,7 @@ impl SecretSet {
         }
 
         let escapes: &[u8] = if matches!(parts[0], Part::Special(_)) {
-            b"\\%+"
+            b"\\%+&"
         } else {
             b""
         };
@@ -230,20 +236,37 @@ impl Part {
     }
 }
 
-/// Returns a character, and the ways in which URLs, JSON, shells and the string literals of programming languages write it.
+/// Returns a character, and the ways in which URLs, JSON, HTML, shells and the string literals of programming languages write it.
 fn spellings_of(character: char) -> Vec<String> {
     let plain = character.to_string();
     let bytes_after = |prefix: &str| String::from_iter(plain.bytes().map(|byte| format!("{prefix}{byte:02x}")));
     let units = String::from_iter(plain.encode_utf16().map(|unit| format!("u{unit:04x}")));
     let others: &[&str] = match character {
         ' ' => &["+"],
-        '\'' => &["'''", r#"'"'"'"#],
+        '\'' => &["'''", r#"'"'"'"#, "&apos;", "&#039;"],
+        '"' => &["&quot;"],
+        '&' => &["&amp;"],
+        '<' => &["&lt;"],
+        '>' => &["&gt;"],
         _ => &[],
     };
 
     let mut spellings = vec![plain.clone(), bytes_after("%"), bytes_after("x"), units];
+    spellings.extend([
+        format!("&#{};", u32::from(character)),
+        format!("&#x{:x};", u32::from(character)),
+    ]);
     spellings.extend(others.iter().map(|other| (*other).to_owned()));
     spellings
+}
+
+/// Returns the characters that a secret alone decides in Base64, for each of its three positions within a group of bytes.
+/// HTTP's basic authentication encodes it after a name of any length.
+pub(crate) fn base64_forms(secret: &str) -> impl Iterator<Item = String> {
+    (0..3).filter(|_| secret.len() >= BASE64_BYTES_MIN).map(move |offset| {
+        let bytes = [&[0; 2][..offset], secret.as_bytes()].concat();
+        STANDARD.encode(&bytes)[(offset * 4).div_ceil(3)..bytes.len() * 4 / 3].to_owned()
+    })
 }
 
 /// Returns the ranges in order, with those that overlap joined.

@@ -35,6 +35,7 @@ fn hides_a_secret_however_it_is_escaped() {
         ("a'\\é1", r#"a\'"\'"\'\\\\\\u00e91"#),
         ("é'''1x", r"\xc3\xa9\'\'\'1x"),
         ("100%25", "100%2525"),
+        ("<a&b'é1", "&lt;a&amp;b&#x27;&#233;1"),
         (r"a\\b1", r"a\\\\b1"),
     ] {
         assert_eq!(
@@ -179,4 +180,44 @@ fn cleaning_a_directory_changes_no_file_outside() {
     assert_eq!(changed, [std::path::Path::new("data/hard")]);
     assert_eq!(fs::read_to_string(run.join("data/hard")).expect("read"), "a ... b");
     assert_eq!(fs::read_to_string(own).expect("read"), "a Wv5inFiles b");
+}
+
+#[test]
+fn hides_basic_credentials_and_the_value_of_a_cookie() {
+    use base64::Engine as _;
+
+    mark("Ku4basicAuth");
+    for name in ["a", "ab", "abc"] {
+        let encoded = base64::engine::general_purpose::STANDARD.encode(format!("{name}:Ku4basicAuth"));
+        let hidden = hide(&encoded);
+        assert!(
+            hidden.contains(HIDDEN) && hidden.len() <= encoded.len() - 12,
+            "{hidden}"
+        );
+    }
+
+    mark_setting("Cookie", "theme=dark; session=Jt6cookieValue");
+    assert_eq!(hide("dark Jt6cookieValue"), "dark ...");
+}
+
+#[test]
+fn compressed_log_is_cleaned_even_without_its_end() {
+    use std::io::{Read as _, Write as _};
+
+    mark("Hs2compressed");
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
+    encoder.write_all(&b"a Hs2compressed\n".repeat(9)).expect("written");
+    let bytes = encoder.finish().expect("finished");
+
+    for length in [bytes.len(), bytes.len() - 4] {
+        let top = tempfile::tempdir().expect("a directory");
+        let path = top.path().join("log.1.gz");
+        fs::write(&path, &bytes[..length]).expect("written");
+        hide_in_files(top.path(), |_| true).expect("cleaned");
+
+        let mut text = String::new();
+        let mut decoder = flate2::read::GzDecoder::new(fs::File::open(path).expect("opened"));
+        decoder.read_to_string(&mut text).expect("read");
+        assert_eq!(text, "a ...\n".repeat(9));
+    }
 }

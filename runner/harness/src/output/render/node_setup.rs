@@ -36,9 +36,15 @@ pub(super) fn note(file: &SystemFile) -> Option<Assessed> {
     });
     let text = parts
         .filter_map(|(name, text)| {
+            let words = text.as_array().map_or(std::slice::from_ref(text), Vec::as_slice);
+            let text = words
+                .iter()
+                .map(toml::Value::as_str)
+                .collect::<Option<Vec<_>>>()?
+                .join(" ");
             Some(format!(
                 "{name}: {}",
-                tribunal_secrets::hide(text.as_str()?.trim()).replace('\n', "\n  ")
+                tribunal_secrets::hide(text.trim()).replace('\n', "\n  ")
             ))
         })
         .join("\n");
