@@ -5,11 +5,12 @@
 //! repeated with growing waits. An operation that is in flight when the time is over is awaited up to its own timeout,
 //! so that no operation stays open only because we stopped listening.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rand::RngExt as _;
 use tribunal_env::{Env, Purpose, Stream};
+use tribunal_history::text::listed;
 use tribunal_history::{NodeId, Outcome, Property, PropertyClass};
 
 use crate::client::Client;
@@ -148,73 +149,148 @@ pub struct NodeProgress {
     pub write_after: Option<Duration>,
     /// Time until the first successful linearizable read, if any.
     pub read_after: Option<Duration>,
+    /// What other keys have shown about a node that lacks one of those.
+    pub obstacle: Option<Obstacle>,
     /// Numbers of operations by result.
     pub counts: Counts,
     /// The longest time by which a sleep overran: stalls of Tribunal itself.
     pub stall: Duration,
 }
 
-/// Writes and reads through the client's node until one of each has succeeded, for at most `bound`. Each attempt is an
-/// operation of its own.
+/// The reason why a node that serves some requests has not completed a write and a read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// It has completed both on other keys, and then failed again on this one.
+    LockedKey(String),
+    /// It serves reads, but no write to any key that was tried.
+    ReadOnly,
+}
+
+/// The times until a write and a read succeeded.
+#[derive(Clone, Copy, Default)]
+struct Served {
+    write_after: Option<Duration>,
+    read_after: Option<Duration>,
+}
+
+impl Served {
+    fn is_complete(self) -> bool {
+        self.write_after.is_some() && self.read_after.is_some()
+    }
+}
+
+/// Writes and reads a key through the client's node until one of each has succeeded, for at most `bound`. Each attempt is
+/// an operation of its own.
+///
+/// Other keys tell a stuck node from a locked key. They get their turns only in the second half of the time, because each
+/// write could hide a loss from the final reads.
 pub async fn liveness<E: Env, C: Client, R: Recorder>(worker: &mut Worker<E, C, R>, bound: Duration) -> NodeProgress {
     let node = worker.client.node();
-    let keys = worker.generator.keys();
+    let mut keys = worker.generator.keys();
     assert!(!keys.is_empty(), "a workload has keys");
-    let key = &keys[worker.lane.index as usize % keys.len()];
+    let key = keys.remove(worker.lane.index as usize % keys.len());
+    let mut other_keys = keys.iter().cycle();
+
     let mut session = Session::new(worker, bound);
     let began = session.now();
-    let mut write_after = None;
-    let mut read_after = None;
+    let mut own = Served::default();
+    let mut others = Served::default();
+    let mut is_locked = false;
     // A retry is never skipped: skipped operations count as successful.
     let mut is_again = false;
-    while write_after.is_none() || read_after.is_none() {
+    while !own.is_complete() {
         let is_left_out = !is_again && session.skips_next();
         if !is_left_out && !session.connect().await {
             break;
         }
-        let op = if write_after.is_none() {
-            session.worker.generator.write(key)
-        } else {
-            session.worker.generator.read(key)
+        let (op, after) = match own.write_after {
+            None => (session.worker.generator.write(&key), &mut own.write_after),
+            Some(_) => (session.worker.generator.read(&key), &mut own.read_after),
         };
         is_again = !is_left_out && !session.perform(&op).await;
         if !is_again {
-            let after = Some(session.now().saturating_sub(began));
-            if write_after.is_none() {
-                write_after = after;
-            } else {
-                read_after = after;
-            }
-        } else {
-            session
-                .sleep_until(session.now().saturating_add(PAUSE_BETWEEN_ATTEMPTS))
-                .await;
+            *after = Some(session.now().saturating_sub(began));
+            is_locked = false;
+            continue;
         }
+
+        is_locked = others.is_complete();
+        if session.now().saturating_sub(began) >= bound / 2
+            && let Some(other) = other_keys.next()
+        {
+            try_other_key(&mut session, other, began, &mut others).await;
+        }
+        session
+            .sleep_until(session.now().saturating_add(PAUSE_BETWEEN_ATTEMPTS))
+            .await;
     }
+
+    let (served, obstacle) = match (own.is_complete(), others.is_complete()) {
+        (false, true) if is_locked => (own, Some(Obstacle::LockedKey(key))),
+        // The node has recovered at the last moment.
+        (false, true) => (others, None),
+        _ if own.write_after.is_none() && others.read_after.is_some() => (own, Some(Obstacle::ReadOnly)),
+        _ => (own, None),
+    };
     NodeProgress {
         node,
-        write_after,
-        read_after,
+        write_after: served.write_after,
+        read_after: served.read_after,
+        obstacle,
         counts: session.counts,
         stall: session.stall,
     }
 }
 
+/// Tries once each of a write and a read that has not been `served` yet.
+async fn try_other_key<E: Env, C: Client, R: Recorder>(
+    session: &mut Session<'_, E, C, R>,
+    key: &str,
+    began: Duration,
+    served: &mut Served,
+) {
+    for (is_write, after) in [(true, &mut served.write_after), (false, &mut served.read_after)] {
+        if after.is_none() && session.connect().await {
+            let generator = &mut session.worker.generator;
+            let op = if is_write {
+                generator.write(key)
+            } else {
+                generator.read(key)
+            };
+            let is_ok = session.perform(&op).await;
+            *after = is_ok.then(|| session.now().saturating_sub(began));
+        }
+    }
+}
+
+/// Says what a node has failed to do, if anything.
+fn describe_lack(progress: &NodeProgress) -> Option<String> {
+    let (write, read) = (progress.write_after.is_some(), progress.read_after.is_some());
+    Some(match (&progress.obstacle, write, read) {
+        (_, true, true) => return None,
+        (Some(Obstacle::LockedKey(key)), false, _) => {
+            format!("served other keys, but did not complete a write to {key}")
+        }
+        (Some(Obstacle::LockedKey(key)), true, _) => format!("served other keys, but did not complete a read of {key}"),
+        (Some(Obstacle::ReadOnly), ..) | (None, false, true) => "did not complete a write".to_owned(),
+        (None, false, false) => "did not complete a write or a read".to_owned(),
+        (None, true, false) => "did not complete a read".to_owned(),
+    })
+}
+
 /// Returns the property that every node completes a write and a read within `bound` after the heal.
 /// Inconclusive rather than violated if Tribunal itself was stalled for a large part of that time.
 pub fn progress_property(nodes: &[NodeProgress], bound: Duration) -> Property {
-    let gaps = [
-        ("a write or a read", (false, false)),
-        ("a write", (false, true)),
-        ("a read", (true, false)),
-    ];
-    let late = Vec::from_iter(gaps.into_iter().filter_map(|(missing, completed)| {
-        let late = nodes
-            .iter()
-            .filter(|node| (node.write_after.is_some(), node.read_after.is_some()) == completed);
-        let late = BTreeSet::from_iter(late.map(|progress| progress.node));
-        (!late.is_empty()).then(|| format!("{} did not complete {missing}", tribunal_history::text::listed(late)))
-    }));
+    let mut by_lack: BTreeMap<String, BTreeSet<NodeId>> = BTreeMap::new();
+    for (lack, node) in nodes.iter().filter_map(|one| Some((describe_lack(one)?, one.node))) {
+        by_lack.entry(lack).or_default().insert(node);
+    }
+    let mut late = Vec::from_iter(
+        by_lack
+            .into_iter()
+            .map(|(lack, nodes)| format!("{} {lack}", listed(nodes))),
+    );
+    late.sort();
 
     let stall = nodes.iter().map(|progress| progress.stall).max().unwrap_or_default();
     let slowest = nodes

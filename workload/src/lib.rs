@@ -62,7 +62,7 @@ pub use classify::classify;
 pub use client::{Call, Client, Failure, Response, Service, ServiceResponse};
 pub use custom::{Draw, MessageWorkload, Request};
 #[doc(hidden)]
-pub use drive::{ClientReport, NodeProgress, NodeReads, final_reads, liveness, progress_property, work};
+pub use drive::{ClientReport, NodeProgress, NodeReads, Obstacle, final_reads, liveness, progress_property, work};
 pub use generator::{BadReply, ClientIndex, Generator, Next, Op};
 #[doc(hidden)]
 pub use generator::{ParseWorkload, Workload};

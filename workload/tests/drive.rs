@@ -547,6 +547,28 @@ fn liveness_violation_names_unresponsive_node() {
     assert_eq!(progress_property(&[], Duration::from_secs(5)).verdict, Outcome::Vacuous);
 }
 
+#[test]
+fn liveness_violation_names_a_key_that_fails_while_others_are_served() {
+    let bound = Duration::from_secs(5);
+    let (progress, key) = support::run(async {
+        let world = World::new(1);
+        let history = History::new(&world);
+        let mut worker = new_worker(&world, Fake::new(&world, &[]), &history);
+        let keys = worker.generator.keys();
+        let key = keys[worker.lane.index as usize % keys.len()].clone();
+        worker.client.sick_keys = [Bytes::from(format!("/register/{key}"))].into();
+        (liveness(&mut worker, bound).await, key)
+    });
+
+    let property = progress_property(&[progress], bound);
+    assert_eq!(property.verdict, Outcome::Fail);
+    let detail = property.detail;
+    assert!(
+        detail.starts_with("n2 served other keys, but") && detail.ends_with(&format!(" {key} within 5 s")),
+        "{detail}"
+    );
+}
+
 /// Skipped operations count as answered, but retries of an operation that was not skipped do not.
 #[test]
 fn skipped_operations_do_not_hide_unresponsive_node() {

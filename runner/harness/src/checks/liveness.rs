@@ -10,7 +10,7 @@ use tribunal_history::text::listed;
 use tribunal_history::time::moment;
 use tribunal_history::{CauseCode, Operation, Text, text};
 use tribunal_history::{Event, Incarnation, NodeId, NodeState, Outcome, Phase};
-use tribunal_workload::progress_property;
+use tribunal_workload::{Obstacle, progress_property};
 
 use super::observations::FollowerProbeResult;
 use crate::checks::load::{MachineLoad, format_percent};
@@ -99,6 +99,9 @@ impl Recovery<'_> {
             let late = progress
                 .iter()
                 .filter(|node| node.read_after.is_none() || node.write_after.is_none());
+            let is_only_locked = late
+                .clone()
+                .all(|node| matches!(node.obstacle, Some(Obstacle::LockedKey(_))));
             let states = Vec::from_iter(late.filter_map(|node| Some((node.node, stuck_state(node.node, events)?))));
             for (node, state) in &states {
                 property.add_to_note(format!("; {node} {state}"));
@@ -106,7 +109,11 @@ impl Recovery<'_> {
             let is_unready = states
                 .iter()
                 .any(|(_, state)| matches!(state, StuckState::NotReady { .. }));
-            property.set_causes(vec![Cause::named(if is_unready { "not-ready" } else { "not-serving" })]);
+            property.set_causes(vec![Cause::named(match (is_only_locked, is_unready) {
+                (true, _) => "locked-key",
+                (false, true) => "not-ready",
+                (false, false) => "not-serving",
+            })]);
         }
         inconclusive_if_machine_slow(property, liveness_span_ns(events), bound, seen, events, load)
     }
@@ -350,6 +357,7 @@ mod tests {
                 node: NodeId(1),
                 write_after: None,
                 read_after: None,
+                obstacle: None,
                 counts: Counts::default(),
                 stall: Duration::ZERO,
             }]),

@@ -193,6 +193,7 @@ fn with_clients(run: &mut Run, served_after: Option<Duration>) {
         node,
         write_after: served_after,
         read_after: served_after,
+        obstacle: None,
         counts: Counts::default(),
         stall: Duration::ZERO,
     };
