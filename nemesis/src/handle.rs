@@ -288,7 +288,7 @@ impl<E: Env, T: Target> Nemesis<E, T> {
         result
     }
 
-    /// Undoes everything at once, restarts the nodes that have exited, and gives the cluster time to settle.
+    /// Undoes everything at once, and restarts the nodes that have exited.
     ///
     /// # Errors
     /// Returns an error if an effect may remain.

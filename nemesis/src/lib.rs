@@ -55,7 +55,7 @@ pub mod walk;
 
 pub use catalogue::{Entry, catalogue, kinds_in};
 pub use coverage::{Coverage, KindCoverage, is_certain};
-pub use drive::{NemesisResult, StepEnd, StepOutcome, drive};
+pub use drive::{NemesisResult, StalledChange, StepEnd, StepOutcome, drive};
 pub use exclude::{Exclusion, FaultContext, exclude, is_called};
 pub use footprint::Footprint;
 pub use handle::{FaultHandle, Nemesis, Permit, PlacedFault, StartError};
@@ -66,5 +66,5 @@ pub use resolve::{View, resolve, targets};
 pub use retarget::{cover_any_node, cover_leader, make_room_for_pauses};
 pub use schedule::{draw, together};
 pub use script::Script;
-pub use target::{Effect, FaultError, NemesisRecorder, Retarget, Target};
+pub use target::{Effect, FaultError, NemesisRecorder, OpenChange, Retarget, Target};
 pub use wait::{Waited, Watch};

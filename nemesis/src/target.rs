@@ -88,13 +88,34 @@ pub trait Target: Send + 'static {
         Duration::ZERO
     }
 
-    /// Returns how long [`Target::heal`] may wait for the cluster, such as for a membership change to complete.
+    /// Returns how long a member change may take while no other fault is active.
     fn settles_within(&self) -> Duration {
         Duration::ZERO
     }
 
+    /// Returns the oldest member change that is in progress. It may outlast its fault, and also [`Target::heal`].
+    fn open_change(&self) -> Option<OpenChange> {
+        None
+    }
+
+    /// Stops repeating the changes that are in progress. Their nodes keep their data, but no longer count as members.
+    fn give_up_changes(&mut self) {}
+
     /// Undoes everything that may still be active.
     fn heal(&mut self) -> impl Future<Output = Result<(), FaultError>> + Send;
+}
+
+/// A member change that is in progress.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OpenChange {
+    /// The kind of change.
+    pub kind: FaultKind,
+    /// The node that joins, leaves or is replaced.
+    pub node: NodeId,
+    /// The reason why it is not complete, for display.
+    pub reason: String,
+    /// True if the store got the request and has not made the change. Otherwise, nothing is known against the store.
+    pub is_refused: bool,
 }
 
 /// A target that the fault of a step cannot express.

@@ -35,6 +35,7 @@ mod adapt;
 mod compare;
 mod requested;
 mod rollout;
+mod settle;
 mod walk;
 
 use std::collections::BTreeMap;
@@ -46,6 +47,7 @@ use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Schedule, Select, Step};
 
 pub use self::adapt::{AdaptiveTiming, StoreObserver};
+pub use self::settle::StalledChange;
 use crate::exclude::{Exclusion, FaultContext};
 use crate::footprint::Footprint;
 use crate::handle::{FaultHandle, Nemesis, PlacedFault, StartError};
@@ -80,6 +82,8 @@ pub struct NemesisResult {
     pub steps: Vec<StepOutcome>,
     /// Result of undoing everything at the end.
     pub healed: Result<(), FaultError>,
+    /// The member change that has ended the faults, if any.
+    pub stalled_change: Option<StalledChange>,
 }
 
 /// Result of a step.
@@ -111,7 +115,7 @@ pub enum StepEnd {
 }
 
 /// Follows `schedule` until `time_limit` has passed or `stop` is set, then heals. Ends soon after either; a
-/// fault that is active at that time is cut short and undone.
+/// fault that is active at that time is cut short and undone. A member change that stalls sets `stop`.
 ///
 /// With a timing, the schedule and its time limit are extended by the time that the store needs. With a link to the
 /// clients, the schedule may have [walks](crate::walk).
@@ -142,13 +146,15 @@ pub async fn drive<E: Env, T: Target>(
         active: Vec::new(),
         requested: BTreeMap::new(),
         outcomes: BTreeMap::new(),
+        stalled_change: None,
     };
 
     driver.run(link).await;
-    let healed = driver.nemesis.heal().await;
+    let healed = driver.heal().await;
     NemesisResult {
         steps: driver.outcomes.into_values().collect(),
         healed,
+        stalled_change: driver.stalled_change,
     }
 }
 
@@ -179,6 +185,7 @@ struct Driver<'a, 't, E, T> {
     /// The active steps that were requested, by their numbers.
     requested: BTreeMap<u32, Arc<RequestedFault>>,
     outcomes: BTreeMap<u32, StepOutcome>,
+    stalled_change: Option<StalledChange>,
 }
 
 /// A step whose fault has been started and not yet stopped.

@@ -52,7 +52,7 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
         // Only the walk may disable nodes now, or it could not require anything of a majority.
         self.notify_triggers(|triggers| triggers.close());
         self.finish_active_steps().await;
-        let healed = self.nemesis.heal().await;
+        let healed = self.heal().await;
 
         let mut members = self.nemesis.target.nodes();
         let replicas = Vec::from_iter(

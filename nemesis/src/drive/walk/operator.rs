@@ -9,27 +9,38 @@ use tribunal_env::Env;
 use tribunal_history::{Fault, FaultKind, NodeId};
 
 use super::{PATIENCE, Walker};
-use crate::handle::FaultHandle;
-use crate::target::{Effect, FaultError, Target};
+use crate::target::Target;
 use crate::walk::plan::{Connect, Operation, WalkPlan};
 use crate::walk::{Load, NODES_MIN, Order};
 
 /// The interval between two checks whether an operation is complete.
 const PROOF_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The number of handovers that a move tries. A store may drop one, for example if the follower is behind.
+const HANDOVER_TRIES: u32 = 3;
+
 /// The wait for a node that starts with an empty disk, or migrates its data.
 const START_WITHIN: Duration = Duration::from_secs(60);
 
 impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
     pub(super) async fn operate(&mut self, plan: &mut WalkPlan, operation: Operation) {
-        self.operate_on(plan, operation, None).await;
+        let tries = if operation == Operation::HandOver {
+            HANDOVER_TRIES
+        } else {
+            1
+        };
+        for _ in 0..tries {
+            if !self.operate_on(plan, operation, None).await {
+                break;
+            }
+        }
     }
 
-    /// Without a `node`, the plan chooses one.
-    async fn operate_on(&mut self, plan: &mut WalkPlan, operation: Operation, node: Option<NodeId>) {
+    /// Without a `node`, the plan chooses one. Returns true if a handover has had no effect.
+    async fn operate_on(&mut self, plan: &mut WalkPlan, operation: Operation, node: Option<NodeId>) -> bool {
         self.complete_change(plan).await;
         if !self.await_service(self.scaled(PATIENCE)).await {
-            return;
+            return false;
         }
         self.find_leader().await;
         let chosen = match node {
@@ -37,15 +48,18 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
             None => self.choose_operation(plan, operation),
         };
         let Some((fault, node)) = chosen else {
-            return;
+            return false;
         };
 
         self.set_load(Load::Mixed);
         let started = self.start(fault, vec![node]).await;
         match (operation, started) {
             (Operation::HandOver, Some(request)) => {
-                self.await_proof(&request, self.scaled(PATIENCE)).await;
+                let watch = self.watch().every(PROOF_INTERVAL);
+                let within = self.scaled(PATIENCE);
+                let waited = self.driver.nemesis.prove(&request, &watch, within).await;
                 self.stop(Some(request)).await;
+                return waited.is_missed();
             }
             (Operation::Wipe, Some(wipe)) => {
                 self.wiped = Some(node);
@@ -57,6 +71,7 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
         if !self.link.rules.overlaps_member_changes {
             self.complete_change(plan).await;
         }
+        false
     }
 
     /// Upgrades one of the `outdated` nodes on a connected cluster. Returns false if there is none.
@@ -105,17 +120,13 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
         self.connect_all().await;
         self.set_load(Load::Mixed);
 
-        let within = self.driver.nemesis.target.settles_within();
-        self.await_proof(&change, within).await;
-        let kind = change.fault().kind();
+        let watch = self.watch().every(PROOF_INTERVAL);
+        self.driver.await_member_changes(&watch).await;
         let node = change.nodes()[0];
-        if let Effect::NotYet(reason) = change.effect()
-            && !self.is_stopped()
-        {
-            let message = format!("{kind} of {node} did not complete within {within:?}: {reason}");
-            self.error = Some(FaultError(message));
-        }
         self.stop(Some(change)).await;
+        if self.is_stopped() {
+            return;
+        }
 
         self.members = self.driver.nemesis.target.nodes();
         plan.set_members(self.members.clone());
@@ -170,16 +181,5 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
         if self.link.rules.can_await_followers {
             self.order_and_wait(Order::AwaitFollowers).await;
         }
-    }
-
-    async fn await_proof(&mut self, handle: &FaultHandle, within: Duration) {
-        // The store has only just received the request. Whether it has ended in time is left in the handle.
-        self.watch().pause(PROOF_INTERVAL).await;
-        let watch = self.watch().every(PROOF_INTERVAL);
-        let _ = self
-            .driver
-            .nemesis
-            .prove(handle, &watch, within.saturating_sub(PROOF_INTERVAL))
-            .await;
     }
 }

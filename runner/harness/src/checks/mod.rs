@@ -21,6 +21,7 @@ pub mod history;
 pub mod liveness;
 pub mod load;
 pub mod observations;
+mod operations;
 pub(crate) mod partial_partitions;
 pub(crate) mod quorum;
 pub mod replica_dumps;

@@ -1,6 +1,7 @@
 //! What the runner observes beside the history, and the properties that follow from it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -33,6 +34,7 @@ use crate::config::extensions::NodeOutput;
 use crate::support::counted;
 use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty, Cause, harness_status};
+use tribunal_nemesis::OpenChange;
 use tribunal_nemesis::walk::plan::Move;
 
 /// Observations of the runner that are not in the history.
@@ -106,6 +108,10 @@ pub struct Observations {
     pub power_losses: Vec<PowerLoss>,
     /// For each node that kept serving other keys, those that it never returned.
     pub unreadable_keys: BTreeMap<NodeId, BTreeSet<String>>,
+    /// The member change that has ended the faults, and the wait for it in the history's time.
+    pub stalled_change: Option<(OpenChange, Range<u64>)>,
+    /// Descriptions of the faults whose `check` could not show an effect on some node.
+    pub blind_checks: Vec<String>,
     /// True if all nodes were restarted at the end.
     pub has_final_restart: bool,
     pub statuses: StatusLog,

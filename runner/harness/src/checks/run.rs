@@ -180,6 +180,7 @@ impl<'a> LiveRun<'a> {
             probe.map(|probe| liveness::follower_liveness_property(spec.failover_bound(), probe, seen, events, load)),
         );
 
+        properties.extend(super::operations::properties(self.run, faults, events));
         properties.extend(super::partial_partitions::properties(self.run, events));
         properties.extend(super::skipped_claims::properties(spec));
         properties.extend(super::skipped_claims::unused_property(spec, faults));

@@ -11,7 +11,7 @@ use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_history::{Fault as Scheduled, FaultKind, NodeId, Select, Step};
 use tribunal_nemesis::triggers::Triggers;
-use tribunal_nemesis::{Effect, Exclusion, FaultError, Footprint, Permit, Retarget, Target, fault_name};
+use tribunal_nemesis::{Effect, Exclusion, FaultError, Footprint, OpenChange, Permit, Retarget, Target, fault_name};
 use tribunal_world_process::{Harness, ToolRuntime};
 
 use crate::config::fault::injection::{FaultAction, Injection};
@@ -153,6 +153,14 @@ impl<T: Target> Target for RegistryTarget<T> {
 
     fn settles_within(&self) -> Duration {
         self.world.settles_within()
+    }
+
+    fn open_change(&self) -> Option<OpenChange> {
+        self.world.open_change()
+    }
+
+    fn give_up_changes(&mut self) {
+        self.world.give_up_changes();
     }
 
     fn abilities(&self) -> BTreeSet<FaultKind> {

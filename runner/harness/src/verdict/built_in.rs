@@ -42,6 +42,7 @@ built_in! {
     Recovery: Liveness, "progress-after-heal", "Every node recovers after the faults end";
     Followers: Liveness, "followers", "The followers can take over";
     FollowersCatchUp: Liveness, "followers-catch-up", "Connected followers catch up with the leader";
+    MemberChanges: Liveness, "member-changes", "Member changes complete";
     MaxOutage: Liveness, "max-outage", "The cluster serves while a minority is faulty";
     SlowLinks: Liveness, "slow-links", "The cluster makes progress on slow links";
     PartialPartitions: Liveness, "partial-partitions", "A connected majority serves";

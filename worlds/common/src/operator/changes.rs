@@ -10,14 +10,15 @@
 //!
 //! A removal waits until a majority of the remaining members is reachable, so no quorum is lost permanently.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use prost::Message;
 use rand::RngExt as _;
-use tribunal_history::{MemberId, NodeId};
-use tribunal_nemesis::{Effect, FaultError};
+use tribunal_history::{FaultKind, MemberId, NodeId};
+use tribunal_nemesis::{Effect, FaultError, OpenChange};
 use tribunal_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
@@ -60,8 +61,10 @@ pub struct Operator<H> {
     /// The next ticket to give out, and the ticket that is being served.
     given: AtomicU64,
     serving: AtomicU64,
-    /// The condition that the current change waits for.
-    waits_for: Mutex<String>,
+    /// The changes that are not over, the current one first.
+    open: Mutex<VecDeque<OpenChange>>,
+    /// The tickets below this one are not repeated any more.
+    given_up: AtomicU64,
 }
 
 /// A handle for a requested change.
@@ -93,7 +96,8 @@ impl<H: AdminApi> Operator<H> {
             admin,
             given: AtomicU64::new(0),
             serving: AtomicU64::new(0),
-            waits_for: Mutex::default(),
+            open: Mutex::default(),
+            given_up: AtomicU64::new(0),
         })
     }
 
@@ -106,6 +110,16 @@ impl<H: AdminApi> Operator<H> {
         let order = ChangeHandle::default();
         let ticket = self.given.fetch_add(1, Ordering::Relaxed);
         self.admin.membership().set_changing(node, true);
+        self.open().push_back(OpenChange {
+            kind: match change {
+                Change::Replace | Change::ReplaceLost => FaultKind::MemberReplace,
+                Change::Grow => FaultKind::MemberGrow,
+                Change::Shrink => FaultKind::MemberShrink,
+            },
+            node,
+            reason: "no member has responded yet".to_owned(),
+            is_refused: false,
+        });
         let operator = Arc::clone(self);
         let given = order.clone();
         let task = async move {
@@ -124,6 +138,7 @@ impl<H: AdminApi> Operator<H> {
             };
             given.answer.set(effect);
             operator.admin.membership().set_changing(node, false);
+            operator.open().pop_front();
             operator.serving.fetch_add(1, Ordering::Relaxed);
         };
         self.admin.spawn(task);
@@ -135,6 +150,21 @@ impl<H: AdminApi> Operator<H> {
         self.serving.load(Ordering::Relaxed) == self.given.load(Ordering::Relaxed)
     }
 
+    /// Returns the change whose turn it is.
+    pub fn open_change(&self) -> Option<OpenChange> {
+        self.open().front().cloned()
+    }
+
+    /// Stops repeating the requests of the pending changes.
+    pub fn give_up(&self) {
+        self.given_up
+            .store(self.given.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
+
+    fn open(&self) -> MutexGuard<'_, VecDeque<OpenChange>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Waits until no change is pending.
     ///
     /// # Errors
@@ -142,9 +172,8 @@ impl<H: AdminApi> Operator<H> {
     pub async fn settle(&self) -> Result<(), FaultError> {
         let within = self.settles_within();
         let limit = self.admin.now().saturating_add(within);
-        while !self.is_idle() {
+        while let Some(OpenChange { reason: why, .. }) = self.open_change() {
             if self.admin.now() >= limit {
-                let why = self.waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone();
                 let within = within.as_secs();
                 return Err(FaultError(format!(
                     "a membership change was still in progress {within} s after all other faults were healed: \
@@ -249,11 +278,11 @@ impl<H: AdminApi> ChangeTask<'_, H> {
             }
             is_indeterminate |= !refusal.is_certain();
             if self
-                .wait_to_retry("removing the member", &refusal, is_indeterminate)
+                .wait_after_refusal("removing the member", &refusal, is_indeterminate)
                 .await
                 .is_err()
             {
-                admin.set_leaving(node, false);
+                admin.set_leaving(node, is_indeterminate);
                 return Err(ChangeAbandoned(format!("{node} was not removed: {refusal}")));
             }
         }
@@ -294,7 +323,8 @@ impl<H: AdminApi> ChangeTask<'_, H> {
                     break;
                 }
             }
-            self.wait_to_retry("promoting the new member", &refusal, true).await?;
+            self.wait_after_refusal("promoting the new member", &refusal, true)
+                .await?;
         }
         admin.membership().promote(node);
         admin.count("members-promoted");
@@ -331,7 +361,7 @@ impl<H: AdminApi> ChangeTask<'_, H> {
             }
             is_indeterminate |= !refusal.is_certain();
             if self
-                .wait_to_retry("adding the member", &refusal, is_indeterminate)
+                .wait_after_refusal("adding the member", &refusal, is_indeterminate)
                 .await
                 .is_err()
             {
@@ -369,19 +399,34 @@ impl<H: AdminApi> ChangeTask<'_, H> {
         self.admin.ask((*node, *member), method, request).await
     }
 
-    /// Waits before the next attempt. Returns an error if the cluster has been taken down, or if the change was
-    /// cancelled and it is certain that no attempt had an effect.
-    async fn wait_to_retry(
+    /// Waits before the next attempt at something that does not depend on the store's consent.
+    async fn wait_to_retry(&self, what: &str, why: &str, is_indeterminate: bool) -> Result<(), ChangeAbandoned> {
+        self.wait(format!("{what} did not complete; {why}"), false, is_indeterminate)
+            .await
+    }
+
+    async fn wait_after_refusal(
         &self,
         what: &str,
-        why: &(impl std::fmt::Display + Sync),
+        why: &AdminError,
         is_indeterminate: bool,
     ) -> Result<(), ChangeAbandoned> {
-        let text = format!("{what} did not complete; {why}");
-        self.order.answer.set(Effect::NotYet(text.clone()));
-        *self.operator.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = text.clone();
-        if self.admin.is_closed() || self.order.is_cancelled() && !is_indeterminate {
-            return Err(ChangeAbandoned(text));
+        self.wait(format!("{what} did not complete; {why}"), true, is_indeterminate)
+            .await
+    }
+
+    /// Returns an error if the cluster has been taken down, if the change was given up, or if it was cancelled and it is
+    /// certain that no attempt had an effect.
+    async fn wait(&self, reason: String, is_refused: bool, is_indeterminate: bool) -> Result<(), ChangeAbandoned> {
+        self.order.answer.set(Effect::NotYet(reason.clone()));
+        if let Some(change) = self.operator.open().front_mut() {
+            change.reason.clone_from(&reason);
+            change.is_refused = is_refused;
+        }
+
+        let is_given_up = self.ticket < self.operator.given_up.load(Ordering::Relaxed);
+        if self.admin.is_closed() || is_given_up || self.order.is_cancelled() && !is_indeterminate {
+            return Err(ChangeAbandoned(reason));
         }
         self.admin.sleep(RETRY_INTERVAL).await;
         Ok(())

@@ -1,23 +1,29 @@
 //! Faults that the commands of a system file inject: replacements of built-in kinds, and faults with their own names.
+//!
+//! An observation proves an effect only if it has changed, so the leader and `check` are also read before `start`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::task::JoinHandle;
-use tribunal_history::{Fault, NodeId};
-use tribunal_nemesis::{Effect, FaultError};
+use tribunal_history::{Fault, FaultKind, NodeId};
+use tribunal_nemesis::{Effect, FaultError, fault_name};
 
 use super::kill_and_pause::first_responding;
-use crate::lifecycle::commands::CommandRunner;
-use crate::lifecycle::supervisor::Supervisor;
+use crate::lifecycle::commands::{CommandError, CommandRunner};
 use crate::observation::monitor::Monitor;
 use crate::support::active_faults::ActiveFaults;
+use crate::support::lock;
 use crate::system::file::SystemFile;
 use crate::system::layout::Layout;
 use crate::system::template::Template;
 
 /// Interval at which a running command is checked for a trigger that waits.
 const HURRY_INTERVAL: Duration = Duration::from_millis(5);
+
+const PASSED_BEFORE: &str = "`check` succeeded even before `start`";
 
 /// The commands of a fault.
 pub(super) struct FaultCommands<'a> {
@@ -46,34 +52,19 @@ impl<'a> FaultCommands<'a> {
         })
     }
 
-    /// Returns the effect of the fault, according to its `check` command.
-    pub(super) async fn observed_effect(
-        &self,
-        runner: &CommandRunner,
-        supervisor: &Supervisor,
-        fault: &Fault,
-        nodes: &[NodeId],
-    ) -> Effect {
-        let Some(check) = self.check else {
-            if matches!(fault, Fault::Kill { .. } | Fault::Pause { .. })
-                && let Some(node) = first_responding(supervisor, nodes).await
-            {
-                return Effect::NotYet(format!("{node} still responds on its client port"));
-            }
-            return Effect::Proved(format!("{:?} exited 0", self.start.program()));
+    /// Runs `check` on all nodes concurrently. Returns nothing if there is none.
+    async fn check(&self, runner: &CommandRunner, nodes: &[NodeId]) -> Vec<(NodeId, Result<String, CommandError>)> {
+        let Some(check) = self.check else { return Vec::new() };
+        let timeout = runner.layout().timeouts().probe;
+        let run = |node: NodeId| async move {
+            (
+                node,
+                runner
+                    .run(runner.invocation_on_node(self.file, check, node, timeout))
+                    .await,
+            )
         };
-        let mut proofs = Vec::new();
-        for &node in nodes {
-            match runner
-                .run(runner.invocation_on_node(self.file, check, node, runner.layout().timeouts().probe))
-                .await
-            {
-                Ok(output) if output.is_empty() => proofs.push(format!("{node}: `check` exited 0")),
-                Ok(output) => proofs.push(format!("{node}: {}", tribunal_maelstrom::excerpt(output.as_bytes()))),
-                Err(error) => return Effect::NotYet(format!("{node}: {error}")),
-            }
-        }
-        Effect::Proved(proofs.join(", "))
+        join_all(nodes.iter().copied().map(run)).await
     }
 
     /// Runs a command on all nodes concurrently. What it leaves running stays.
@@ -89,16 +80,28 @@ impl<'a> FaultCommands<'a> {
                 .map(drop)
                 .map_err(|error| FaultError(format!("{node}: {error}")))
         });
-        futures_util::future::join_all(runs).await.into_iter().collect()
+        join_all(runs).await.into_iter().collect()
     }
+}
+
+/// What is known about the start of a fault.
+#[derive(Clone, Debug, Default)]
+struct Beginning {
+    /// The leader before a handover.
+    leader: Option<NodeId>,
+    /// The nodes on which `check` succeeded before the fault.
+    passed: BTreeSet<NodeId>,
+    /// True if the nemesis went on before `start` had ended.
+    was_hurried: bool,
 }
 
 /// The faults in effect that commands have started.
 #[derive(Debug, Default)]
 pub(super) struct CommandFaults {
-    /// The state is true if the nemesis went on before `start` had ended.
-    active: ActiveFaults<bool>,
-    /// The `start` commands that it did not wait for.
+    active: ActiveFaults<Beginning>,
+    /// For each fault and node, whether `check` has proved an effect, or the reason why it is unable to.
+    checks: Mutex<BTreeMap<(String, NodeId), Result<(), String>>>,
+    /// The `start` commands that the nemesis did not wait for.
     unfinished: Mutex<Vec<JoinHandle<Result<(), FaultError>>>>,
 }
 
@@ -110,7 +113,14 @@ impl CommandFaults {
         fault: &Fault,
         nodes: &[NodeId],
     ) -> Result<(), FaultError> {
-        self.active.add(fault, nodes, false);
+        let mut beginning = Beginning::default();
+        if fault.kind() == FaultKind::TransferLeader {
+            beginning.leader = monitor.leader().await;
+        }
+        let checked = commands.check(&monitor.probes.commands, nodes).await.into_iter();
+        beginning.passed = checked.filter_map(|(node, result)| result.ok().map(|_| node)).collect();
+
+        self.active.add(fault, nodes, beginning);
         if commands.stop.is_some() || commands.check.is_some() {
             return commands.run(&monitor.probes.commands, commands.start, nodes).await;
         }
@@ -125,31 +135,107 @@ impl CommandFaults {
                 None => Ok(()),
             }
         });
-        let is_finished = || {
-            crate::support::lock(&self.unfinished)
-                .last()
-                .is_none_or(JoinHandle::is_finished)
-        };
+        let is_finished = || lock(&self.unfinished).last().is_none_or(JoinHandle::is_finished);
         // It is listed first, so that the heal also waits for it if this call is canceled.
-        crate::support::lock(&self.unfinished).push(task);
+        lock(&self.unfinished).push(task);
         while !is_finished() {
             if monitor.supervisor.lock().is_hurried {
                 self.active
-                    .with_oldest_match(fault, nodes, |active| active.state = true);
+                    .with_oldest_match(fault, nodes, |active| active.state.was_hurried = true);
                 return Ok(());
             }
             tokio::time::sleep(HURRY_INTERVAL).await;
         }
-        let task = crate::support::lock(&self.unfinished).pop();
+        let task = lock(&self.unfinished).pop();
         match task {
             Some(task) => task.await.map_err(|error| FaultError(error.to_string()))?,
             None => Ok(()),
         }
     }
 
-    /// Returns true if a trigger fired while the fault's `start` command was running.
-    pub(super) fn trigger_fired_during_start(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
-        self.active.with_oldest_match(fault, nodes, |active| active.state) == Some(true)
+    /// Returns the effect of a fault. The success of `start` is the proof only if nothing can be observed.
+    pub(super) async fn observed_effect(
+        &self,
+        monitor: &Monitor,
+        commands: &FaultCommands<'_>,
+        fault: &Fault,
+        nodes: &[NodeId],
+    ) -> Effect {
+        let beginning = self
+            .active
+            .with_oldest_match(fault, nodes, |active| active.state.clone());
+        let beginning = beginning.unwrap_or_default();
+        if beginning.was_hurried {
+            return Effect::Proved("its command was running when a trigger fired".to_owned());
+        }
+
+        if let Some(before) = beginning.leader {
+            return handover_effect(before, monitor.leader().await, nodes);
+        }
+        if commands.check.is_some() {
+            let results = commands.check(&monitor.probes.commands, nodes).await;
+            return self.effect_by_check(fault_name(fault), &beginning.passed, results);
+        }
+        match fault {
+            Fault::TransferLeader { .. } => Effect::NotYet(
+                "no leader was known before it; the system file needs a `status` or `leader` that names one".to_owned(),
+            ),
+            Fault::Kill { .. } | Fault::Pause { .. }
+                if let Some(node) = first_responding(&monitor.supervisor, nodes).await =>
+            {
+                Effect::NotYet(format!("{node} still responds on its client port"))
+            }
+            _ => Effect::Proved(format!("{:?} exited 0", commands.start.program())),
+        }
+    }
+
+    /// If `check` has `passed` on a node before the fault, its exit status says nothing, and only its output is evidence.
+    fn effect_by_check(
+        &self,
+        name: &str,
+        passed: &BTreeSet<NodeId>,
+        results: Vec<(NodeId, Result<String, CommandError>)>,
+    ) -> Effect {
+        let mut checks = lock(&self.checks);
+        let mut proofs = Vec::new();
+        let mut miss = None;
+        for (node, result) in results {
+            let subject = (name.to_owned(), node);
+            match result {
+                Ok(output) if output.is_empty() && passed.contains(&node) => {
+                    // A fault without `stop` may have left its effect from an earlier turn.
+                    checks.entry(subject).or_insert_with(|| Err(PASSED_BEFORE.to_owned()));
+                    miss.get_or_insert_with(|| format!("{node}: {PASSED_BEFORE}"));
+                }
+                Ok(output) => {
+                    checks.insert(subject, Ok(()));
+                    let excerpt = tribunal_maelstrom::excerpt(output.as_bytes());
+                    proofs.push(match (output.is_empty(), passed.contains(&node)) {
+                        (true, _) => format!("{node}: `check` exited 0"),
+                        (false, false) => format!("{node}: {excerpt}"),
+                        (false, true) => format!("{node}: {excerpt} ({PASSED_BEFORE})"),
+                    });
+                }
+                Err(error) => {
+                    if !matches!(error, CommandError::Failed { .. }) {
+                        checks.insert(subject, Err(format!("`check`: {error}")));
+                    }
+                    miss.get_or_insert_with(|| format!("{node}: {error}"));
+                }
+            }
+        }
+        miss.map_or_else(|| Effect::Proved(proofs.join(", ")), Effect::NotYet)
+    }
+
+    pub(super) fn blind_checks(&self) -> Vec<String> {
+        let checks = lock(&self.checks);
+        let describe = |((name, node), result): (&(String, NodeId), &Result<(), String>)| {
+            let reason = result.as_ref().err()?;
+            Some(format!(
+                "the effect of {name} on {node} could not be observed: {reason}"
+            ))
+        };
+        checks.iter().filter_map(describe).collect()
     }
 
     /// Ends a fault, if it was started. It stays listed during its command, so that the heal repeats an interrupted one.
@@ -168,9 +254,9 @@ impl CommandFaults {
 
     /// Ends every fault, the latest first.
     pub(super) async fn stop_all(&self, runner: &CommandRunner) -> Result<(), FaultError> {
-        let unfinished = std::mem::take(&mut *crate::support::lock(&self.unfinished));
+        let unfinished = std::mem::take(&mut *lock(&self.unfinished));
         // They are expected to fail if the trigger hit their node. Their output is in the node's log of commands.
-        futures_util::future::join_all(unfinished).await;
+        join_all(unfinished).await;
         let active: Vec<_> = self
             .active
             .lock()
@@ -182,5 +268,55 @@ impl CommandFaults {
             result = self.stop(runner, &fault, &nodes).await.and(result);
         }
         result
+    }
+}
+
+/// An election that happens to coincide with a handover proves nothing, so the new leader must be its target. A handover
+/// to the leader itself lets it choose any successor.
+fn handover_effect(before: NodeId, now: Option<NodeId>, targets: &[NodeId]) -> Effect {
+    match now {
+        None => Effect::NotYet("no leader is known".to_owned()),
+        Some(now) if now == before => Effect::NotYet(format!("{now} still leads")),
+        Some(now) if targets.contains(&now) || targets.contains(&before) => {
+            Effect::Proved(format!("{now} leads in place of {before}"))
+        }
+        Some(now) => Effect::NotYet(format!("{now} became the leader instead")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn handover_needs_its_target_as_the_new_leader() {
+        let is_proved = |now: Option<u16>, target| {
+            let effect = handover_effect(NodeId(1), now.map(NodeId), &[NodeId(target)]);
+            effect.into_result().is_ok()
+        };
+        assert!(is_proved(Some(2), 2) && is_proved(Some(3), 1));
+        assert!(!is_proved(Some(1), 2) && !is_proved(Some(1), 1) && !is_proved(Some(3), 2) && !is_proved(None, 2));
+    }
+
+    #[test]
+    fn check_that_is_constant_or_hangs_is_blind() {
+        let faults = CommandFaults::default();
+        let passed = BTreeSet::from([NodeId(2)]);
+        let is_proved = |node, result| {
+            let effect = faults.effect_by_check("read-only", &passed, vec![(NodeId(node), result)]);
+            effect.into_result().is_ok()
+        };
+
+        assert!(is_proved(1, Ok(String::new())));
+        assert!(faults.blind_checks().is_empty());
+        assert!(!is_proved(2, Ok(String::new())));
+        assert_eq!(faults.blind_checks().len(), 1);
+
+        let hang = CommandError::TimedOut {
+            program: "check".to_owned(),
+            timeout: Duration::from_secs(1),
+        };
+        assert!(!is_proved(1, Err(hang)));
+        assert_eq!(faults.blind_checks().len(), 2);
     }
 }

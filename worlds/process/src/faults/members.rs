@@ -2,19 +2,22 @@
 //!
 //! Changes run one at a time, in the background, beside other faults. A change that has not begun when its time is over
 //! is abandoned. Once a command has run, the change may have taken effect whatever the command returned, so it is
-//! repeated until it is certain, and the heal waits for it.
+//! repeated until it is certain, or until the nemesis gives it up. `member_list` decides what is certain.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use serde_json::Value;
 use tribunal_history::{FaultKind, MemberId, NodeId};
-use tribunal_nemesis::{Effect, FaultError};
+use tribunal_nemesis::{Effect, FaultError, OpenChange};
 use tribunal_world::operator::RemovalPermit;
 
 use super::admin::{MEMBERS_MIN, removal_permit};
+use super::member_list::{ListHistory, Lists, Naming, is_listed};
 use crate::clients::declared::member_request;
+use crate::lifecycle::commands::CommandError;
 use crate::lifecycle::supervisor::Supervisor;
 use crate::observation::monitor::Monitor;
 use crate::observation::probes::Probe;
@@ -39,6 +42,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for which a removed node keeps running, if the system claims to tolerate that. It outlasts most election timeouts.
 const REMOVED_RUNS_FOR: Duration = Duration::from_secs(2);
 
+/// The exit codes with which a shell reports that it could not run a program.
+const CANNOT_RUN: [i32; 2] = [126, 127];
+
+const NO_MEMBER: &str = "no other member is reachable";
+
 /// The changes of one cluster.
 #[derive(Debug, Default)]
 pub(super) struct MemberChanges {
@@ -52,8 +60,20 @@ struct MemberChange {
     kind: FaultKind,
     node: NodeId,
     is_abandoned: AtomicBool,
+    is_given_up: AtomicBool,
     is_over: AtomicBool,
+    /// True if the latest attempt has reached the store, and has left the members as they were.
+    is_refused: AtomicBool,
     effect: Mutex<Effect>,
+}
+
+/// The failure of a command or request.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("{0}")]
+    NotSent(String),
+    #[error("{0}")]
+    Failed(String),
 }
 
 impl MemberChanges {
@@ -63,8 +83,10 @@ impl MemberChanges {
             kind,
             node,
             is_abandoned: AtomicBool::new(false),
+            is_given_up: AtomicBool::new(false),
             is_over: AtomicBool::new(false),
-            effect: Mutex::new(Effect::NotYet("an earlier change is still in progress".to_owned())),
+            is_refused: AtomicBool::new(false),
+            effect: Mutex::new(Effect::NotYet("it has not begun yet".to_owned())),
         });
         {
             let mut all = lock(&self.all);
@@ -112,24 +134,24 @@ impl MemberChanges {
         }
     }
 
-    /// Waits for the changes that have begun.
-    pub(super) async fn wait_until_idle(&self) -> Result<(), FaultError> {
-        self.abandon_queued();
-        let deadline = Instant::now() + SETTLE_TIMEOUT;
-        let is_open = |change: &&Arc<MemberChange>| !change.is_over.load(Ordering::SeqCst);
-        loop {
-            let Some(change) = lock(&self.all).iter().find(is_open).cloned() else {
-                return Ok(());
-            };
-            if Instant::now() > deadline {
-                let (Effect::NotYet(reason) | Effect::Proved(reason)) = lock(&change.effect).clone();
-                let MemberChange { kind, node, .. } = *change;
-                return Err(FaultError(format!(
-                    "{kind} of {node} did not complete within {SETTLE_TIMEOUT:?}: {reason}"
-                )));
-            }
-            tokio::time::sleep(RETRY_INTERVAL).await;
+    /// Stops repeating the commands of the changes that have begun.
+    pub(super) fn give_up(&self) {
+        for change in lock(&self.all).iter() {
+            change.is_given_up.store(true, Ordering::SeqCst);
         }
+    }
+
+    /// Returns the oldest change that is not over.
+    pub(super) fn open_change(&self) -> Option<OpenChange> {
+        let all = lock(&self.all);
+        let change = all.iter().find(|change| !change.is_over.load(Ordering::SeqCst))?;
+        let (Effect::NotYet(reason) | Effect::Proved(reason)) = lock(&change.effect).clone();
+        Some(OpenChange {
+            kind: change.kind,
+            node: change.node,
+            reason,
+            is_refused: change.is_refused.load(Ordering::SeqCst),
+        })
     }
 }
 
@@ -184,10 +206,9 @@ impl ChangeTask<'_> {
     async fn remove_member(&self) -> Result<String, FaultError> {
         let supervisor = self.supervisor;
         let node = self.change.node;
+        let history = self.await_unchanged_list(false).await?;
         supervisor.lock().node(node).is_leaving = true;
-        let proof = self
-            .run_until_confirmed(REMOVE_MEMBER, &self.commands.remove, false)
-            .await?;
+        let proof = self.run_until_confirmed(history, false).await?;
         supervisor.layout.membership.remove(node);
         if self.may_disturb() {
             tokio::time::sleep(REMOVED_RUNS_FOR).await;
@@ -201,10 +222,13 @@ impl ChangeTask<'_> {
     async fn add_member(&self) -> Result<String, FaultError> {
         let supervisor = self.supervisor;
         let node = self.change.node;
+
+        // A node may join by itself as soon as it starts.
+        let history = self.await_unchanged_list(true).await?;
         if self.commands.start_first {
             self.start_node().await?;
         }
-        let proof = self.run_until_confirmed(ADD_MEMBER, &self.commands.add, true).await?;
+        let proof = self.run_until_confirmed(history, true).await?;
         if !self.commands.start_first {
             self.start_node().await?;
         }
@@ -251,115 +275,192 @@ impl ChangeTask<'_> {
         Ok(())
     }
 
-    /// Runs a command until it is certain whether the node `is_member`, and returns the proof.
-    async fn run_until_confirmed(&self, name: &str, command: &Template, is_member: bool) -> Result<String, FaultError> {
+    /// Waits for a list that could show the change later. Returns `None` if the file has no `list`.
+    async fn await_unchanged_list(&self, is_added: bool) -> Result<Option<ListHistory>, FaultError> {
         let node = self.change.node;
-        let key = name.rsplit('.').next().unwrap_or(name);
-        let mut has_succeeded = false;
+        let Some(list) = &self.commands.list else {
+            return Ok(None);
+        };
+        loop {
+            let reason = match self.read_lists(list, is_added).await {
+                Ok(lists) if let Some(history) = ListHistory::begin(node, &lists) => return Ok(Some(history)),
+                Ok(_) if is_added => format!("`list` has {node} even before `add`"),
+                Ok(_) => format!("`list` lacks {node} even before `remove`"),
+                Err(reason) => reason,
+            };
+            self.wait_to_retry(reason).await?;
+        }
+    }
+
+    /// Runs `add` or `remove` until the change is certain, and returns the proof.
+    async fn run_until_confirmed(
+        &self,
+        mut history: Option<ListHistory>,
+        is_added: bool,
+    ) -> Result<String, FaultError> {
+        let node = self.change.node;
+        let (name, key, command, verb) = match is_added {
+            true => (ADD_MEMBER, "add", &self.commands.add, "has"),
+            false => (REMOVE_MEMBER, "remove", &self.commands.remove, "no longer has"),
+        };
+
+        let mut result = Err(RequestError::NotSent(String::new()));
         let mut attempt = 0;
         loop {
-            let mut reason = format!("`{key}` succeeded, but `list` does not show the change");
-            if !has_succeeded {
-                match self.run_on_other_member(name, command, attempt).await {
-                    Ok(_) => has_succeeded = true,
-                    Err(error) => reason = format!("`{key}`: {error}"),
+            let leader = self.monitor.leader().await;
+            if result.is_err() {
+                let via = self.choose_recipient(command, leader, attempt);
+                let sent = match via {
+                    Some(via) => self.run_on_member(name, command, via).await,
+                    None => Err(RequestError::NotSent(NO_MEMBER.to_owned())),
+                };
+
+                // The leader's reason says more than a follower's, which may only name the leader.
+                let is_repeated = matches!(
+                    (&result, &sent),
+                    (Err(RequestError::Failed(_)), Err(RequestError::Failed(_)))
+                );
+                if !is_repeated || leader.is_none() || via == leader {
+                    result = sent;
                 }
             }
-            match &self.commands.list {
-                None if has_succeeded => return Ok(format!("`{key}` succeeded for {node}")),
+
+            let mut is_refused = matches!(result, Err(RequestError::Failed(_)));
+            let mut reason = match &result {
+                Ok(_) => format!("`{key}` succeeded, but `list` does not show the change"),
+                Err(error) => format!("`{key}`: {error}"),
+            };
+            match self.commands.list.as_ref().zip(history.as_mut()) {
+                None if result.is_ok() => return Ok(format!("`{key}` succeeded for {node}")),
                 None => {}
-                Some(list) => match self.run_on_other_member(LIST_MEMBERS, list, attempt).await {
-                    // An empty list proves nothing.
-                    Ok(output) if !output.is_empty() && self.is_node_listed(&output) == is_member => {
-                        let verb = if is_member { "has" } else { "no longer has" };
+                Some((list, history)) => match self.read_lists(list, is_added).await {
+                    Ok(lists) if history.proves_change(&lists, result.is_ok(), leader) => {
                         return Ok(format!("the list of members {verb} {node}"));
                     }
-                    Err(error) if has_succeeded => reason = format!("`list`: {error}"),
-                    _ => {}
+                    // A request that is repeated after it has taken effect may fail too.
+                    Ok(lists) => is_refused &= !lists.values().any(|has_changed| *has_changed),
+                    Err(error) => {
+                        is_refused = false;
+                        reason = if result.is_ok() {
+                            error
+                        } else {
+                            format!("{reason}; {error}")
+                        };
+                    }
                 },
             }
-            self.wait_to_retry(reason).await?;
+            self.wait(reason, is_refused).await?;
             attempt += 1;
         }
     }
 
-    /// Returns true if the output of `list` has the name or a peer address of the node.
-    fn is_node_listed(&self, output: &str) -> bool {
-        let values = self.supervisor.launcher.placeholder_values(self.file, self.change.node);
-        let mut names = ["{name}", "{link}", "{peer}"].into_iter();
-        names.any(|name| has_word(output, &values.fill(name)))
+    /// Runs `list` on each reachable member. Returns the lists that were understood, or else the reason why there is none.
+    async fn read_lists(&self, list: &Template, is_added: bool) -> Result<Lists, String> {
+        let mut sources = self.possible_recipients(list.is_client());
+        sources.retain(|member| self.supervisor.is_reachable(*member));
+        let outputs = join_all(sources.iter().map(|via| self.run_on_member(LIST_MEMBERS, list, *via))).await;
+
+        let namings = self.namings();
+        let mut lists = Lists::new();
+        let mut reason = NO_MEMBER.to_owned();
+        for (source, output) in sources.into_iter().zip(outputs) {
+            match output {
+                Ok(text) if let Some(has_node) = is_listed(&text, source, self.change.node, &namings) => {
+                    lists.insert(source, has_node == is_added);
+                }
+                Ok(text) => {
+                    reason = format!(
+                        "`list` returned {:?} on {source}, but must have each member's name, peer address or `node_id`",
+                        tribunal_maelstrom::excerpt(text.as_bytes())
+                    );
+                }
+                Err(error) => reason = format!("`list` failed on {source}: {error}"),
+            }
+        }
+        if lists.is_empty() { Err(reason) } else { Ok(lists) }
+    }
+
+    /// Returns Tribunal's names and peer addresses, and then the store's own names. A short ID may occur in a list by chance.
+    fn namings(&self) -> Vec<Naming> {
+        let mut nodes = self.possible_recipients(false);
+        nodes.push(self.change.node);
+
+        let given = nodes.iter().map(|node| {
+            let values = self.supervisor.launcher.placeholder_values(self.file, *node);
+            (
+                *node,
+                ["{name}", "{link}", "{peer}"].map(|name| values.fill(name)).to_vec(),
+            )
+        });
+        let declared = self.monitor.probes.clients.declared.as_ref();
+        let own = nodes.iter().map(|node| Some((*node, vec![declared?.id_of(*node)?])));
+        [Some(given.collect()), own.collect()].into_iter().flatten().collect()
+    }
+
+    /// Returns the members that serve clients.
+    fn possible_recipients(&self, includes_node: bool) -> Vec<NodeId> {
+        let layout = &self.supervisor.layout;
+        let mut members = layout.serving_nodes(layout.members());
+        members.retain(|member| includes_node || *member != self.change.node);
+        members
     }
 
     /// Returns the member that gets a command: the leader, or in every other attempt the next one in turn, since the leader
     /// may be unknown. A store may accept a request only on the leader, even the one for its own removal.
-    async fn choose_recipient(&self, command: &Template, attempt: usize) -> Option<NodeId> {
-        let layout = &self.supervisor.layout;
-        let members = layout.serving_nodes(layout.members());
-        let leader = self.monitor.leader().await.filter(|leader| members.contains(leader));
-        let is_usable = |member: &NodeId| {
-            (*member != self.change.node || command.is_client() && attempt > 0)
-                && (self.supervisor.is_reachable(*member) || self.may_disturb() && Some(*member) == leader)
-        };
-        let usable = Vec::from_iter(members.iter().copied().filter(is_usable));
+    fn choose_recipient(&self, command: &Template, leader: Option<NodeId>, attempt: usize) -> Option<NodeId> {
+        let mut usable = self.possible_recipients(command.is_client() && attempt > 0);
+        usable.retain(|member| self.supervisor.is_reachable(*member) || self.may_disturb() && Some(*member) == leader);
         let in_turn = usable.get(attempt / 2 % usable.len().max(1)).copied();
         leader
             .filter(|leader| attempt.is_multiple_of(2) && usable.contains(leader))
             .or(in_turn)
     }
 
-    async fn run_on_other_member(&self, name: &str, command: &Template, attempt: usize) -> Result<String, FaultError> {
+    async fn run_on_member(&self, name: &str, command: &Template, via: NodeId) -> Result<String, RequestError> {
         let probes = &self.monitor.probes;
-        let via = self.choose_recipient(command, attempt).await;
-        let via = via.ok_or_else(|| fault_error("no other member is reachable"))?;
         let values = self.supervisor.launcher.placeholder_values(self.file, self.change.node);
         if !command.is_client() {
             let mut call = probes
                 .commands
                 .invocation_on_node(self.file, command, via, COMMAND_TIMEOUT);
             call.values = values;
-            return probes.commands.run(call).await.map_err(fault_error);
+            return probes.commands.run(call).await.map_err(|error| {
+                let has_run = match &error {
+                    CommandError::Failed { status, .. } => status.code().is_none_or(|code| !CANNOT_RUN.contains(&code)),
+                    other => matches!(other, CommandError::TimedOut { .. }),
+                };
+                match has_run {
+                    true => RequestError::Failed(error.to_string()),
+                    false => RequestError::NotSent(error.to_string()),
+                }
+            });
         }
 
         let client = probes.clients.probe_client(via);
-        let mut client = client.ok_or_else(|| FaultError(format!("{via} serves no clients")))?;
+        let mut client = client.ok_or_else(|| RequestError::NotSent(format!("{via} serves no clients")))?;
         let response = client.request(member_request(name, &values), Instant::now() + REQUEST_TIMEOUT);
-        let response = response.await.map_err(fault_error)?;
+        let response = response
+            .await
+            .map_err(|error| RequestError::Failed(error.to_string()))?;
         if let Some((_, text)) = response.as_error() {
-            return Err(fault_error(text));
+            return Err(RequestError::Failed(text.to_owned()));
         }
         let items = response.get("value").and_then(Value::as_array).into_iter().flatten();
         Ok(Vec::from_iter(items.map(item_to_text)).join("\n"))
     }
 
-    /// Records why the change is not complete, and waits before the next attempt.
     async fn wait_to_retry(&self, reason: String) -> Result<(), FaultError> {
-        if self.supervisor.lock().is_closed {
+        self.wait(reason, false).await
+    }
+
+    /// Records why the change is not complete, and waits before the next attempt.
+    async fn wait(&self, reason: String, is_refused: bool) -> Result<(), FaultError> {
+        if self.supervisor.lock().is_closed || self.change.is_given_up.load(Ordering::SeqCst) {
             return Err(FaultError(reason));
         }
         *lock(&self.change.effect) = Effect::NotYet(reason);
+        self.change.is_refused.store(is_refused, Ordering::SeqCst);
         tokio::time::sleep(RETRY_INTERVAL).await;
         Ok(())
-    }
-}
-
-/// Returns true if `word` occurs in `text`, and not as a part of a longer name or number.
-fn has_word(text: &str, word: &str) -> bool {
-    text.match_indices(word).any(|(start, _)| {
-        let before = &text[..start];
-        let after = &text[start + word.len()..];
-        !before.ends_with(char::is_alphanumeric) && !after.starts_with(char::is_alphanumeric)
-    })
-}
-
-#[test]
-fn member_lookup_matches_only_whole_words() {
-    let list = "8e9e05c5, started, n12, http://127.0.0.1:23801\n{\"name\":\"n2\"}";
-    for (word, expected) in [
-        ("n2", true),
-        ("n1", false),
-        ("127.0.0.1:23801", true),
-        ("127.0.0.1:2380", false),
-    ] {
-        assert_eq!(has_word(list, word), expected, "{word}");
     }
 }

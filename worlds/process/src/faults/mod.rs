@@ -6,6 +6,7 @@ mod command_faults;
 mod damage;
 pub(crate) mod disks;
 mod kill_and_pause;
+mod member_list;
 mod members;
 mod restarts;
 mod slow_process;

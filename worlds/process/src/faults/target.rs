@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tribunal_history::{DiskEffect, Fault, FaultKind, NodeId};
-use tribunal_nemesis::{Effect, FaultError, Permit, Target, fault_name};
+use tribunal_nemesis::{Effect, FaultError, OpenChange, Permit, Target, fault_name};
 
 use super::admin::AdminRequests;
 use super::clocks::ClockFaults;
@@ -74,6 +74,11 @@ impl ClusterTarget {
     /// Returns the nodes that exited by themselves, in order of time.
     pub fn unexpected_exits(&self) -> Vec<UnexpectedExit> {
         self.supervisor.unexpected_exits()
+    }
+
+    /// Describes each fault and node for which the system file's `check` could not tell whether the fault took effect.
+    pub fn blind_checks(&self) -> Vec<String> {
+        self.faults.commands.blind_checks()
     }
 
     /// Waits until all nodes respond and agree on a leader.
@@ -200,6 +205,20 @@ impl Target for ClusterTarget {
         }
     }
 
+    fn open_change(&self) -> Option<OpenChange> {
+        let by_command = self.faults.members.open_change();
+        by_command.or_else(|| self.requests.operator.open_change())
+    }
+
+    fn give_up_changes(&mut self) {
+        let Some(change) = self.open_change() else { return };
+        self.faults.members.give_up();
+        self.requests.operator.give_up();
+
+        // The store may have removed it, so it need not serve.
+        self.supervisor.layout.membership.remove(change.node);
+    }
+
     fn may_hit(&self, fault: &Fault, node: NodeId) -> bool {
         let roles = &self.supervisor.layout.roles;
         roles.allows(node, |name| tribunal_nemesis::is_called(fault, name))
@@ -273,12 +292,10 @@ impl Target for ClusterTarget {
     async fn effect(&mut self, fault: &Fault, nodes: &[NodeId]) -> Effect {
         let supervisor = &self.supervisor;
         let faults = &self.faults;
-        if faults.commands.trigger_fired_during_start(fault, nodes) {
-            return Effect::Proved("its command was running when a trigger fired".to_owned());
-        }
         if let Some(commands) = FaultCommands::for_fault(&supervisor.layout, fault) {
-            return commands
-                .observed_effect(&self.monitor.probes.commands, supervisor, fault, nodes)
+            return faults
+                .commands
+                .observed_effect(&self.monitor, &commands, fault, nodes)
                 .await;
         }
         match fault {
@@ -348,8 +365,8 @@ impl Target for ClusterTarget {
         Ok(())
     }
 
-    /// Also starts nodes that exited by themselves; one that exits again stays down. Membership changes in progress are
-    /// completed.
+    /// Also starts nodes that exited by themselves; one that exits again stays down. Member changes that have begun
+    /// go on.
     async fn heal(&mut self) -> Result<(), FaultError> {
         let supervisor = &self.supervisor;
         let faults = &self.faults;
@@ -364,18 +381,13 @@ impl Target for ClusterTarget {
         supervisor.wait_until_reaped(nodes).await.map_err(fault_error)?;
         supervisor.network.heal_all();
         self.requests.stop_all();
+        faults.members.abandon_queued();
         let running = supervisor
             .resume(nodes)
             .and(supervisor.restart(nodes, true))
             .map_err(fault_error);
         let repaired = self.repair_files(nodes).await;
-        let settled = self
-            .requests
-            .operator
-            .settle()
-            .await
-            .and(faults.members.wait_until_idle().await);
-        settled.and(running).and(repaired).and(undone)
+        running.and(repaired).and(undone)
     }
 }
 

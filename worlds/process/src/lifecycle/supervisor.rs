@@ -221,12 +221,15 @@ impl Supervisor {
             status,
             is_expected,
         };
+
+        // Only etcd and the bundled store are known to exit 0 after their removal.
+        let may_leave = status.code() == Some(0) || self.layout.system_file().is_some();
         let record = |state, detail: String| self.recorder.node(id, incarnation, state, &detail);
         if is_ended_by_us {
             if !is_closed {
                 record(NodeState::Killed, format!("{status}{loss}"));
             }
-        } else if node.is_leaving && status.code() == Some(0) {
+        } else if node.is_leaving && may_leave {
             record(NodeState::Exited, format!("{status}: its member was removed"));
             node.lifecycle = Lifecycle::Removed;
         } else if node.is_joining && status.code() == Some(1) {

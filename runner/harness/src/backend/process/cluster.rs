@@ -94,6 +94,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
     let phases = run_phases(&cluster, ActiveRun { spec: &refined, ..run }, &mut seen);
     monitor_cluster(run, Some(&cluster), phases).await;
     seen.exits = cluster.crashes();
+    seen.blind_checks = cluster.target().blind_checks();
     seen.power_losses = cluster.power_losses();
     seen.nodes_without_files = cluster.nodes_without_files();
     if spec.cluster.has_volatile_disks {

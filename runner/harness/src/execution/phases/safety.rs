@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tribunal_env::{Clock as _, Env as _};
 use tribunal_history::{Phase, Schedule};
-use tribunal_nemesis::drive::{NemesisResult, drive};
+use tribunal_nemesis::drive::{NemesisResult, StalledChange, drive};
 use tribunal_nemesis::walk::{WalkLink, WalkResult};
 use tribunal_nemesis::{Nemesis, Target as _};
 use tribunal_world::World;
@@ -20,6 +20,7 @@ use crate::config::capabilities::ReplicaComparison;
 use crate::execution::Stage;
 use crate::execution::bursts::LoadControl;
 use crate::execution::timing::RunObserver;
+use crate::support::nanos;
 
 /// What the later phases and the checks need to know of this one.
 pub(super) struct SafetyPhase {
@@ -129,6 +130,10 @@ impl<W: World> PhaseRunner<'_, W> {
         // The nemesis healed the cluster before it returned. This phase only marks that in the history.
         self.progress.stage(Stage::Heal);
         self.begin_phase(Phase::Heal);
+        seen.stalled_change = nemesis_result.stalled_change.map(|StalledChange { change, waited }| {
+            let in_history = |time: Duration| nanos(time.saturating_sub(self.recorder.start_time()));
+            (change, in_history(waited.start)..in_history(waited.end))
+        });
         if let Err(error) = nemesis_result.healed {
             seen.harness_errors
                 .push(format!("a fault could not be undone: {error}"));

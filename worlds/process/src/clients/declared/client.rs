@@ -173,15 +173,17 @@ impl DeclaredCluster {
         }
     }
 
+    /// Returns the store's own name for a node, if the file has `node_id`.
+    pub(crate) fn id_of(&self, node: NodeId) -> Option<String> {
+        let placeholders = &self.nodes.get(&node)?.placeholders;
+        Some(self.declaration.node_id.as_ref()?.render(placeholders, Escaping::Plain))
+    }
+
     /// Returns the node that a response names. Clients connect only to its known address, never to one in a response.
     fn node_named(&self, name: &Selection) -> Option<NodeId> {
         let name = json_to_text(&name.clone().into_value());
-        let by_id = self.declaration.node_id.as_ref().and_then(|id| {
-            let mut nodes = self.nodes.iter();
-            nodes.find_map(|(node, endpoint)| {
-                (id.render(&endpoint.placeholders, Escaping::Plain) == name).then_some(*node)
-            })
-        });
+        let has_id = |node: &NodeId| self.id_of(*node).is_some_and(|id| id == name);
+        let by_id = self.nodes.keys().copied().find(has_id);
         by_id
             .or_else(|| (self.find_node)(&name))
             .filter(|node| self.nodes.contains_key(node))

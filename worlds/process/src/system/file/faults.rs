@@ -35,7 +35,7 @@ pub(crate) struct FaultTable {
     pub start: Spanned<Words>,
     /// The command that ends the fault. Required for a built-in kind.
     pub stop: Option<Spanned<Words>>,
-    /// A command that exits 0 once the fault is in effect. Without it, the success of `start` is the proof.
+    /// A command that exits 0 once the fault is in effect, and not before `start`. Without it, the success of `start` is the proof.
     pub check: Option<Spanned<Words>>,
     /// A one-line description of a new fault.
     pub about: Option<Spanned<String>>,
@@ -56,8 +56,8 @@ pub(crate) struct MembershipTable {
     add: Option<Spanned<Words>>,
     /// The command that removes a node from the cluster. Tribunal then stops the node and deletes its data.
     remove: Option<Spanned<Words>>,
-    /// A command that prints the members, each with its name or its peer address. Without it, the success of `add` or
-    /// `remove` is the proof, and both must succeed when the change has already been made.
+    /// A command that prints the members, each with its name, its peer address or its `node_id`. Without it, the success
+    /// of `add` or `remove` is the proof, and both must succeed when the change has already been made.
     list: Option<Spanned<Words>>,
     /// The command of a node that was added. Default: the node's usual command.
     join: Option<Spanned<Words>>,
