@@ -130,6 +130,40 @@ fn membership_commands_reveal_data_loss_on_removal() {
 }
 
 #[test]
+fn check_that_succeeds_before_the_fault_proves_nothing() {
+    let flags = "--nemesis harmless --nemesis-interval 1s --time-limit 4s";
+    let Some(run) = Run::new(flags, ("check = \"false\"", "check = \"true\"")) else {
+        return;
+    };
+    let (verdict, detail) = run.coverage();
+    assert!(verdict == Outcome::Fail && detail.contains("even before"), "{detail}");
+}
+
+#[test]
+fn doctor_tries_member_commands_and_faults() {
+    let Some(directory) = copy(UNCHANGED) else { return };
+    let system = directory.path().join("store.toml");
+    let text = fs::read_to_string(&system).expect("a system file");
+    fs::write(system, text.replace("start = \"true\"", "start = \"false\"")).expect("written");
+
+    let mut command = Command::new(crate::support::program());
+    let output = command
+        .args(["doctor", "store.toml"])
+        .current_dir(directory.path())
+        .output();
+    let output = output.expect("the binary runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{text}");
+    for row in [
+        "ok     [membership]: the list of members no longer has n3; then",
+        "wrong  [fault.harmless]",
+        "not tried: [fault.mark]",
+    ] {
+        assert!(text.contains(row), "{text}");
+    }
+}
+
+#[test]
 fn rediscover_fails_if_fixed_version_still_has_bug() {
     let Some(directory) = copy(UNCHANGED) else { return };
     let bugs = "[[runs]]\nsystem = \"store.toml\"\nnemesis = \"forget\"\nconcurrency = 3\nrate = 20\n\

@@ -48,14 +48,16 @@ pub(super) fn allowed_staleness(file: &SystemFile, workload: Workload) -> Durati
     file.timeouts.recovery.unwrap_or(DEFAULT_LIVENESS_BOUND) * u32::from(is_weaker || workload == Workload::Queue)
 }
 
+/// Returns the value of a write, or the element of a transaction that has one step.
 pub(super) fn written_value(write: &Op) -> &Value {
-    write.input.get("value").unwrap_or(&Value::Null)
+    let element = || write.input.as_elements()?.first()?.as_elements()?.last();
+    write.input.get("value").or_else(element).unwrap_or(&Value::Null)
 }
 
-/// Returns true if a read shows a written value: its output is the value, or a list that contains it.
+/// Returns true if a read shows a written value: its output is the value, or has it in a list at any depth.
 pub(super) fn read_contains(output: &Value, value: &Value) -> bool {
     match output {
-        Value::List(list) => list.contains(value),
+        Value::List(list) => list.iter().any(|item| read_contains(item, value)),
         other => other == value,
     }
 }

@@ -1,11 +1,13 @@
 //! Finds problems before a run: in a system file, its programs and its client, or with the faults on this machine.
 
+mod declared;
 mod extensions;
 mod files;
 mod functions;
 mod host;
 mod leaders;
 mod network;
+mod rejected;
 mod requests;
 mod ssh;
 mod system;

@@ -4,7 +4,6 @@
 //! element of its own, so a value that is read later identifies its write.
 #![expect(clippy::disallowed_methods, reason = "it waits for real processes")]
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -18,7 +17,7 @@ use tribunal_history::text::listed;
 use tribunal_history::{Fault, NodeId, Value};
 use tribunal_nemesis::{Exclusion, FaultContext, Nemesis, PlacedFault, Target as _};
 use tribunal_workload::definition::Protocol;
-use tribunal_workload::{Client as _, ClientIndex, Completion, MessageSettings, Messages, Worker, Workload};
+use tribunal_workload::{Client as _, ClientIndex, MessageSettings, Messages, Worker, Workload};
 use tribunal_world_process::network::try_private_network;
 use tribunal_world_process::system::file::{ClientKind, Nodes, Route, SystemFile, SystemFileError, Timeouts};
 use tribunal_world_process::{
@@ -26,21 +25,20 @@ use tribunal_world_process::{
 };
 
 use super::functions::{
-    FailedRequest, advice_for_client_kind, allowed_staleness, check_functions, read_contains, stale_read_remedy,
-    written_value,
+    FailedRequest, allowed_staleness, check_functions, read_contains, stale_read_remedy, written_value,
 };
 use super::leaders::{LeaderProblem, agreed_leader, describe_statuses};
 use super::test_client::{TRIES, TestClient, recovery_timeout, repeat};
 use tribunal_harness::backend::process::start_notices::with_notices;
 use tribunal_harness::config::extensions::Extensions;
-use tribunal_harness::config::nemesis::trigger_set::{KILL, PAUSE};
+use tribunal_harness::config::nemesis::trigger_set::KILL;
 use tribunal_harness::execution::first_requests::FirstRequests;
 use tribunal_harness::execution::recorder::Recorder;
 use tribunal_harness::output::run_dir::RunDir;
 use tribunal_harness::support::threads::block_on_until;
 use tribunal_harness::support::{STAMP, counted};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The time for which a `status` without a leader is asked again.
 const FIRST_ELECTION_WAIT: Duration = Duration::from_secs(4);
@@ -124,13 +122,8 @@ pub fn check_system(
 ) -> anyhow::Result<Option<Diagnosis>> {
     super::ssh::check_ssh_hosts(&System::File(file.clone()), on_step)?;
     let unavailable = super::requests::check_requested_coverage(&file, on_step)?;
-    let dir = RunDir::create(
-        runs_dir,
-        "doctor",
-        &jiff::Timestamp::now().strftime(STAMP).to_string(),
-        0,
-    )?
-    .hiding_secrets();
+    let started = jiff::Timestamp::now().strftime(STAMP).to_string();
+    let dir = RunDir::create(runs_dir, "doctor", &started, 0)?.hiding_secrets();
     let settings = file.client.api.clone();
     let built_in = settings.map(|settings| Arc::new(BuiltInClient::new(settings.api, settings.options, None)));
     let diagnosis = block_on_until(interrupted, async {
@@ -174,8 +167,13 @@ pub fn check_system(
             exclusions: Extensions::new(&file, &tribunal_harness::config::Registry::default())?
                 .nemesis
                 .exclusions,
+            key_prefix: match file.nodes {
+                Nodes::Started(_) => String::new(),
+                Nodes::Running(_) => format!("{started}-{}/", std::process::id()),
+            },
             clients: 0,
             problems: 0,
+            has_written: false,
             has_kept_data: false,
             bypass_before_restart: None,
         };
@@ -184,13 +182,17 @@ pub fn check_system(
 
         // A built-in client is set up for one workload.
         let only = file.client.api.as_ref().map(|api| api.options.workload.clone());
-        for workload in file
-            .functions()
-            .keys()
-            .filter(|one| super::functions::has_steps(**one))
-            .filter(|one| is_one_cluster && only.as_ref().is_none_or(|only| only == one.name()))
-        {
-            check.check_workload(*workload).await;
+        for &workload in file.functions().keys().filter(|_| is_one_cluster) {
+            if !super::functions::has_steps(workload) {
+                check.report_untried(&format!("{workload} while a node is paused"), "a run tests its errors");
+            } else if only.as_ref().is_none_or(|only| only == workload.name()) {
+                check.check_workload(workload).await;
+            } else {
+                check.report_untried(workload.name(), "set `client.workload` to try it");
+            }
+        }
+        if check.problems == 0 {
+            check.check_data_probes().await;
         }
 
         if let Some(path) = cluster.find_proxy_bypass().or(check.bypass_before_restart.take()) {
@@ -207,6 +209,8 @@ pub fn check_system(
             Some((status, text)) => on_step(status, &text),
             None => {}
         }
+        check.check_faults().await;
+        check.report_untried_keys();
         for (error, times) in cluster.troubles().all() {
             check.report_problem(&format!("{error} ({times} times)"));
         }
@@ -234,16 +238,20 @@ pub fn check_system(
     Ok(problems.map(|problems| Diagnosis { problems, ..diagnosis }))
 }
 
-struct SystemCheck<'a> {
+pub(super) struct SystemCheck<'a> {
     world: ProcessWorld<'a>,
-    cluster: &'a Cluster,
-    file: &'a SystemFile,
+    pub cluster: &'a Cluster,
+    pub file: &'a SystemFile,
     within: Duration,
-    timeouts: Timeouts,
+    pub timeouts: Timeouts,
     exclusions: Vec<Exclusion>,
+    /// Keeps the keys apart from the user's own, and from those of earlier checks, on nodes that were already running.
+    key_prefix: String,
     /// Number of clients so far, which gives each its own number and its own values.
-    clients: u32,
-    problems: u32,
+    pub clients: u32,
+    pub problems: u32,
+    /// True once a workload has left data on the nodes.
+    pub has_written: bool,
     /// True once a write has survived a restart of all nodes.
     has_kept_data: bool,
     /// A restart closes the connections that nodes have joined with, but a run begins with them.
@@ -253,7 +261,7 @@ struct SystemCheck<'a> {
 
 impl SystemCheck<'_> {
     /// Reports a step, after the exchanges of a declared client that led to it.
-    fn report_step(&self, status: Status, text: &str) {
+    pub(super) fn report_step(&self, status: Status, text: &str) {
         self.report_exchanges(if status == Status::Wrong {
             Status::Waiting
         } else {
@@ -268,13 +276,13 @@ impl SystemCheck<'_> {
         }
     }
 
-    fn report_problem(&mut self, text: &str) {
+    pub(super) fn report_problem(&mut self, text: &str) {
         self.problems += 1;
         self.report_step(Status::Wrong, text);
     }
 
     /// Reports the result of a step, and returns true if it succeeded.
-    fn report_result(&mut self, result: anyhow::Result<()>, step: &str) -> bool {
+    pub(super) fn report_result(&mut self, result: anyhow::Result<()>, step: &str) -> bool {
         match &result {
             Ok(()) => self.report_step(Status::Ok, step),
             Err(problem) => self.report_problem(&format!("{step}: {problem}")),
@@ -282,7 +290,7 @@ impl SystemCheck<'_> {
         result.is_ok()
     }
 
-    fn new_test_client(&mut self, workload: Workload, node: NodeId) -> TestClient {
+    pub(super) fn new_test_client(&mut self, workload: Workload, node: NodeId) -> TestClient {
         self.new_client_with_prefix(workload, node, "")
     }
 
@@ -293,7 +301,7 @@ impl SystemCheck<'_> {
         };
         self.clients += 1;
         let settings = MessageSettings {
-            prefix: prefix.to_owned(),
+            prefix: format!("{}{prefix}", self.key_prefix),
             functions: self.file.functions().get(&workload).cloned(),
             ..MessageSettings::default()
         };
@@ -309,7 +317,7 @@ impl SystemCheck<'_> {
         }
     }
 
-    fn new_nemesis(&self) -> Nemesis<ToolEnv, ClusterTarget> {
+    pub(super) fn new_nemesis(&self) -> Nemesis<ToolEnv, ClusterTarget> {
         Nemesis::new(ToolEnv::new(0), self.cluster.target(), ())
     }
 
@@ -381,7 +389,7 @@ impl SystemCheck<'_> {
         agreed_leader(&answers, has_one_leader)
     }
 
-    fn serving_nodes(&self) -> Vec<NodeId> {
+    pub(super) fn serving_nodes(&self) -> Vec<NodeId> {
         let mut nodes = self.cluster.hosts();
         nodes.retain(|node| self.cluster.serves_clients(*node));
         nodes
@@ -430,11 +438,7 @@ impl SystemCheck<'_> {
     async fn check_workload(&mut self, workload: Workload) {
         let nodes = self.serving_nodes();
         if let ClientKind::Etcd(_) = self.file.client.kind {
-            self.report_result(
-                Ok(()),
-                &format!("{workload}: etcd's API, which `tribunal run` tries itself"),
-            );
-            return;
+            return self.report_untried(workload.name(), "`tribunal run` tries etcd's API itself");
         }
         let result = self.check_first_requests(workload, &nodes).await;
 
@@ -470,21 +474,20 @@ impl SystemCheck<'_> {
                 return;
             }
         }
-        if !matches!(workload, Workload::Register | Workload::Set) {
-            return;
-        }
-        let Nodes::Started(_) = self.file.nodes else {
-            (self.on_step)(
-                Status::Skipped,
-                "nodes that are already running are not paused or restarted",
-            );
-            return;
+        self.has_written |= !matches!(workload, Workload::Queue | Workload::UniqueIds);
+
+        let step = format!("{workload} while a node is paused");
+        let reason = match self.file.nodes {
+            Nodes::Running(_) => Some("nodes that are already running are not paused or restarted"),
+            Nodes::Started(_) => self.reason_to_skip_errors(workload),
         };
+        if let Some(reason) = reason {
+            return self.report_untried(&step, reason);
+        }
         let result = self.check_rejected_writes(workload, &nodes).await;
-        if self.report_result(
-            result,
-            &format!("{workload} while a node is paused: rejected requests have no effect"),
-        ) && !self.skips_fault(&KILL, &nodes).await
+        if self.report_result(result, &format!("{step}: rejected requests have no effect"))
+            && matches!(workload, Workload::Register | Workload::Set)
+            && !self.skips_fault(&KILL, &nodes).await
         {
             let result = self.check_restart(workload, &nodes).await;
             self.has_kept_data |=
@@ -493,7 +496,7 @@ impl SystemCheck<'_> {
     }
 
     /// Returns true, and says so, if the system file excludes a fault on these nodes.
-    async fn skips_fault(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
+    pub(super) async fn skips_fault(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
         if self.exclusions.is_empty() {
             return false;
         }
@@ -512,42 +515,15 @@ impl SystemCheck<'_> {
         true
     }
 
-    /// Writes while each node is paused. A write that is refused must never be visible.
-    async fn check_rejected_writes(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
-        let mut nemesis = self.new_nemesis();
-        let mut refused = Vec::new();
-        for paused in nodes {
-            if self.skips_fault(&PAUSE, &[*paused]).await {
-                continue;
-            }
-            let pause = nemesis
-                .inject(PlacedFault::on(PAUSE, &[*paused]), &watch(POLL_INTERVAL, || false))
-                .await?;
-            let through: BTreeSet<NodeId> = [*paused, *nodes.last().unwrap_or(paused)].into();
-            for node in through {
-                let mut probe = self.new_test_client(workload, node);
-                let key = format!("paused-{paused}-{node}");
-                let write = probe.worker.generator.write(&key);
-                if let Completion::Fail(cause) = probe.perform(&write).await {
-                    refused.push((key, write, cause.text));
-                }
-            }
-            nemesis.undo(&pause).await?;
+    /// Waits until all nodes are ready again. That may take as long as the first start.
+    pub(super) async fn await_nodes(&self) -> anyhow::Result<()> {
+        let timeout = self.timeouts.start.max(recovery_timeout(&self.timeouts));
+        let crashed = until(|| !self.cluster.unexpected_exits().is_empty());
+        tokio::select! {
+            biased;
+            () = crashed => bail!("a node has crashed"),
+            ready = self.cluster.wait_until_ready(timeout) => Ok(ready?),
         }
-        let mut probe = self.new_test_client(workload, nodes[0]);
-        for (key, write, why) in refused {
-            let read = probe.worker.generator.read(&key);
-            let output = probe.retry_until_ok(&read).await?;
-            if read_contains(&output, written_value(&write)) {
-                let remedy =
-                    advice_for_client_kind(self.file, "respond with code 0", "let no rule match that response");
-                bail!(
-                    "{} returned {why:?}, a definite error, but took effect; {remedy} unless the request certainly has no effect",
-                    write.function
-                );
-            }
-        }
-        Ok(())
     }
 
     async fn check_restart(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
@@ -563,14 +539,7 @@ impl SystemCheck<'_> {
             .inject(PlacedFault::on(KILL, nodes), &watch(POLL_INTERVAL, || false))
             .await?;
         nemesis.undo(&kill).await?;
-
-        // A restart may take as long as the first start.
-        let timeout = self.timeouts.start.max(recovery_timeout(&self.timeouts));
-        let crashed = until(|| !self.cluster.unexpected_exits().is_empty());
-        tokio::select! {
-        ready = nemesis.target.wait_until_ready(timeout) => ready?,
-        () = crashed => bail!("a node has crashed"),
-        }
+        self.await_nodes().await?;
 
         let is_routed = self.file.client.route == Route::Leader;
         for node in nodes {

@@ -20,6 +20,8 @@ pub mod variation;
 
 pub use self::check::{Check, CheckResult, History};
 pub use self::client::{BoxClient, ClientContext, ClientFactory, Node};
+#[doc(hidden)]
+pub use self::fault::untargeted_node_fault;
 pub use self::fault::{Fault, FaultTarget, Injection};
 pub use self::model::ModelResult;
 pub use self::model::{ExternalModel, ModelCheck};

@@ -54,12 +54,14 @@ pub(crate) use crate::lifecycle::node::UnexpectedExit;
 pub use crate::lifecycle::power::PowerLoss;
 use crate::lifecycle::supervisor::Supervisor;
 use crate::observation::monitor::{self, Monitor};
+use crate::observation::probes::Probe;
 use crate::observation::probes::ProbeRunner;
 use crate::support::children::Spawner;
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;
 pub use crate::support::log_tail::log_tail;
 pub use crate::support::status_fields::LeaderAnswer;
+use crate::support::status_fields::fields_in;
 pub use crate::system::config::ClusterConfig;
 pub use crate::system::layout::ASSERTIONS_PREFIX;
 use crate::system::layout::Layout;
@@ -216,6 +218,16 @@ impl Cluster {
     pub async fn ask_for_status(&self, file: &crate::system::file::SystemFile, node: NodeId) -> Result<Status, String> {
         let status = self.target.monitor.fetch_status(file, node).await;
         status.map_err(|error| error.to_string())
+    }
+
+    /// Returns the names of the fields that the system file's `status` selects on one node; none if it fails.
+    pub async fn status_field_names(&self, file: &crate::system::file::SystemFile, node: NodeId) -> Vec<String> {
+        let output = self.target.monitor.probes.run(file, Probe::Status, node).await;
+        let fields = output.iter().flat_map(|output| fields_in(output));
+        fields
+            .filter(|(_, value)| !value.is_null())
+            .map(|(name, _)| name)
+            .collect()
     }
 
     /// Returns the cuts between clients and nodes.

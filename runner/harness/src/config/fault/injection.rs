@@ -113,7 +113,7 @@ impl<'a> Injection<'a> {
 }
 
 /// Returns a fault of this kind without a target, or `None` if the kind is not a kill, a pause or an isolation.
-pub(crate) fn untargeted_node_fault(kind: FaultKind) -> Option<Primitive> {
+pub fn untargeted_node_fault(kind: FaultKind) -> Option<Primitive> {
     let select = Select::Nodes { nodes: Vec::new() };
     let direction = match kind {
         FaultKind::Kill => return Some(Primitive::Kill { select }),

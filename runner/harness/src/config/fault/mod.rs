@@ -8,7 +8,8 @@ use tribunal_history::FaultKind;
 pub use tribunal_nemesis::sequence::Role as FaultTarget;
 
 pub use self::injection::Injection;
-pub(crate) use self::injection::{kinds_used_by, untargeted_node_fault};
+pub(crate) use self::injection::kinds_used_by;
+pub use self::injection::untargeted_node_fault;
 use crate::config::Node;
 
 /// A fault. The nemesis gives it turns between the other faults, and records it in the history. A trigger or a step of
