@@ -3,6 +3,7 @@
 //! An observation proves an effect only if it has changed, so the leader and `check` are also read before `start`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -87,6 +88,8 @@ impl<'a> FaultCommands<'a> {
 /// What is known about the start of a fault.
 #[derive(Clone, Debug, Default)]
 struct Beginning {
+    /// The number of faults before this one.
+    turn: u64,
     /// The leader before a handover.
     leader: Option<NodeId>,
     /// The nodes on which `check` succeeded before the fault.
@@ -95,12 +98,22 @@ struct Beginning {
     was_hurried: bool,
 }
 
+/// What `check` has shown about one fault on one node.
+#[derive(Debug)]
+enum CheckRecord {
+    Proved,
+    /// It has failed in these turns of the fault, and never succeeded.
+    Failed(BTreeSet<u64>, String),
+    /// It cannot tell, for this reason.
+    Blind(String),
+}
+
 /// The faults in effect that commands have started.
 #[derive(Debug, Default)]
 pub(super) struct CommandFaults {
     active: ActiveFaults<Beginning>,
-    /// For each fault and node, whether `check` has proved an effect, or the reason why it is unable to.
-    checks: Mutex<BTreeMap<(String, NodeId), Result<(), String>>>,
+    turns: AtomicU64,
+    checks: Mutex<BTreeMap<(String, NodeId), CheckRecord>>,
     /// The `start` commands that the nemesis did not wait for.
     unfinished: Mutex<Vec<JoinHandle<Result<(), FaultError>>>>,
 }
@@ -113,12 +126,17 @@ impl CommandFaults {
         fault: &Fault,
         nodes: &[NodeId],
     ) -> Result<(), FaultError> {
-        let mut beginning = Beginning::default();
-        if fault.kind() == FaultKind::TransferLeader {
-            beginning.leader = monitor.leader().await;
-        }
+        let leader = match fault.kind() {
+            FaultKind::TransferLeader => monitor.leader().await,
+            _ => None,
+        };
         let checked = commands.check(&monitor.probes.commands, nodes).await.into_iter();
-        beginning.passed = checked.filter_map(|(node, result)| result.ok().map(|_| node)).collect();
+        let beginning = Beginning {
+            turn: self.turns.fetch_add(1, Ordering::Relaxed),
+            leader,
+            passed: checked.filter_map(|(node, result)| result.ok().map(|_| node)).collect(),
+            was_hurried: false,
+        };
 
         self.active.add(fault, nodes, beginning);
         if commands.stop.is_some() || commands.check.is_some() {
@@ -174,7 +192,7 @@ impl CommandFaults {
         }
         if commands.check.is_some() {
             let results = commands.check(&monitor.probes.commands, nodes).await;
-            return self.effect_by_check(fault_name(fault), &beginning.passed, results);
+            return self.effect_by_check(fault_name(fault), &beginning, results);
         }
         match fault {
             Fault::TransferLeader { .. } => Effect::NotYet(
@@ -189,11 +207,11 @@ impl CommandFaults {
         }
     }
 
-    /// If `check` has `passed` on a node before the fault, its exit status says nothing, and only its output is evidence.
+    /// If `check` has passed on a node before the fault, its exit status says nothing, and only its output is evidence.
     fn effect_by_check(
         &self,
         name: &str,
-        passed: &BTreeSet<NodeId>,
+        Beginning { turn, passed, .. }: &Beginning,
         results: Vec<(NodeId, Result<String, CommandError>)>,
     ) -> Effect {
         let mut checks = lock(&self.checks);
@@ -204,11 +222,13 @@ impl CommandFaults {
             match result {
                 Ok(output) if output.is_empty() && passed.contains(&node) => {
                     // A fault without `stop` may have left its effect from an earlier turn.
-                    checks.entry(subject).or_insert_with(|| Err(PASSED_BEFORE.to_owned()));
+                    checks
+                        .entry(subject)
+                        .or_insert_with(|| CheckRecord::Blind(PASSED_BEFORE.to_owned()));
                     miss.get_or_insert_with(|| format!("{node}: {PASSED_BEFORE}"));
                 }
                 Ok(output) => {
-                    checks.insert(subject, Ok(()));
+                    checks.insert(subject, CheckRecord::Proved);
                     let excerpt = tribunal_maelstrom::excerpt(output.as_bytes());
                     proofs.push(match (output.is_empty(), passed.contains(&node)) {
                         (true, _) => format!("{node}: `check` exited 0"),
@@ -217,8 +237,14 @@ impl CommandFaults {
                     });
                 }
                 Err(error) => {
+                    let reason = format!("`check`: {error}");
                     if !matches!(error, CommandError::Failed { .. }) {
-                        checks.insert(subject, Err(format!("`check`: {error}")));
+                        checks.insert(subject, CheckRecord::Blind(reason));
+                    } else if let CheckRecord::Failed(turns, _) = checks
+                        .entry(subject)
+                        .or_insert_with(|| CheckRecord::Failed(BTreeSet::new(), reason))
+                    {
+                        turns.insert(*turn);
                     }
                     miss.get_or_insert_with(|| format!("{node}: {error}"));
                 }
@@ -229,13 +255,18 @@ impl CommandFaults {
 
     pub(super) fn blind_checks(&self) -> Vec<String> {
         let checks = lock(&self.checks);
-        let describe = |((name, node), result): (&(String, NodeId), &Result<(), String>)| {
-            let reason = result.as_ref().err()?;
+        let gaps = checks.iter().filter_map(|((name, node), record)| {
+            let reason = match record {
+                // One turn may have ended too soon.
+                CheckRecord::Failed(turns, reason) if turns.len() > 1 => reason,
+                CheckRecord::Blind(reason) => reason,
+                CheckRecord::Proved | CheckRecord::Failed(..) => return None,
+            };
             Some(format!(
                 "the effect of {name} on {node} could not be observed: {reason}"
             ))
-        };
-        checks.iter().filter_map(describe).collect()
+        });
+        gaps.collect()
     }
 
     /// Ends a fault, if it was started. It stays listed during its command, so that the heal repeats an interrupted one.
@@ -301,9 +332,12 @@ mod tests {
     #[test]
     fn check_that_is_constant_or_hangs_is_blind() {
         let faults = CommandFaults::default();
-        let passed = BTreeSet::from([NodeId(2)]);
+        let beginning = Beginning {
+            passed: [NodeId(2)].into(),
+            ..Beginning::default()
+        };
         let is_proved = |node, result| {
-            let effect = faults.effect_by_check("read-only", &passed, vec![(NodeId(node), result)]);
+            let effect = faults.effect_by_check("read-only", &beginning, vec![(NodeId(node), result)]);
             effect.into_result().is_ok()
         };
 
