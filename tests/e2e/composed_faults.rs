@@ -141,27 +141,14 @@ fn check_that_succeeds_before_the_fault_proves_nothing() {
 
 #[test]
 fn check_that_works_on_other_nodes_leaves_a_gap_for_one() {
-    let blind = (
-        "ls -d suspended-{name}",
-        "sh -c 'test {name} != n2 -a -d suspended-{name}'",
-    );
-    let sequence = "[sequence.blind]\nrest = '1m'\nsteps = [\n\
-                    { fault = 'suspend', target = 'n1', for = '300ms' },\n\
-                    { fault = 'suspend', target = 'n2', for = '300ms' },\n\
-                    { fault = 'suspend', target = 'n2', for = '300ms' }]";
-    let edit = format!(
-        "check = \"{}\"\nstop = \"mv suspended-{{name}} members/{{name}}\"\n{sequence}",
-        blind.1
-    );
-    let old = format!(
-        "check = \"{}\"\nstop = \"mv suspended-{{name}} members/{{name}}\"",
-        blind.0
-    );
-    let Some(run) = Run::new("--nemesis blind --time-limit 8s", (&old, &edit)) else {
+    let table = "[fault.blind]\ntarget = 'n2'\nstart = 'touch blind-n1'\ncheck = 'ls blind-{name}'\n\
+                 [sequence.turns]\nrest = '1m'\nsteps = [{ fault = 'blind', target = 'n1', for = '200ms' }, \
+                 { fault = 'blind', for = '200ms' }, { fault = 'blind', for = '200ms' }]\n[membership]";
+    let Some(run) = Run::new("--nemesis turns --time-limit 6s", ("[membership]", table)) else {
         return;
     };
     let gap = run.report.properties.iter().find(|one| one.id == "exercised");
-    let is_gap = gap.is_some_and(|gap| gap.verdict == Outcome::Fail && gap.detail.contains("suspend on n2"));
+    let is_gap = gap.is_some_and(|gap| gap.verdict == Outcome::Fail && gap.detail.contains("blind on n2"));
     assert!(is_gap, "{}", run.output);
 }
 

@@ -59,7 +59,7 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
 
         // This starts the nodes that have crashed. The heal at the end reports an error.
         let outdated = self.outdated_nodes(link);
-        let may_go_on = outdated.is_empty() || self.nemesis.heal().await.is_ok();
+        let may_go_on = outdated.is_empty() || self.heal().await.is_ok();
         self.await_orders(link).await;
         for node in outdated.into_iter().filter(|_| may_go_on) {
             // No operator upgrades a cluster that does not serve. The nodes that are left are a gap.

@@ -424,7 +424,11 @@ impl ChangeTask<'_> {
                 .commands
                 .invocation_on_node(self.file, command, via, COMMAND_TIMEOUT);
             call.values = values;
-            return probes.commands.run(call).await.map_err(|error| {
+            let output = match name {
+                LIST_MEMBERS => probes.commands.run(call).await,
+                _ => probes.commands.run_for_effect(call).await.map(|()| String::new()),
+            };
+            return output.map_err(|error| {
                 let has_run = match &error {
                     CommandError::Failed { status, .. } => status.code().is_none_or(|code| !CANNOT_RUN.contains(&code)),
                     other => matches!(other, CommandError::TimedOut { .. }),
