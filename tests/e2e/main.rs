@@ -11,6 +11,7 @@
 //! A new file is a module here. Start the binary with [`support::program`], and report a missing prerequisite with
 //! [`support::skip`].
 
+mod blindness;
 mod campaign;
 mod cluster;
 mod combinations;
