@@ -1,7 +1,7 @@
 //! Passes one run of the nodes to the evaluator, and turns its worst violation into a symptom.
 
 use anyhow::bail;
-use tribunal_history::{Event, Outcome, Phase, PropertyClass};
+use tribunal_history::{Event, Finding, Outcome, Phase, PropertyClass};
 
 use super::execute::ClusterExecutor;
 use super::execution_record::ExecutionRecord;
@@ -18,6 +18,7 @@ use tribunal_harness::config::extensions::NodeOutput;
 use tribunal_harness::config::spec::RunSpec;
 use tribunal_harness::config::{CheckResult, History};
 use tribunal_harness::output::sentence;
+use tribunal_harness::support::nanos;
 use tribunal_harness::support::threads::lock;
 use tribunal_harness::verdict::Assessed;
 use tribunal_harness::verdict::BuiltInProperty;
@@ -39,6 +40,8 @@ pub(super) struct ExecutionVerdict {
     /// The reason why a property could not be decided.
     undecided: Option<String>,
     of_history: Vec<CheckResult>,
+    /// Whether a tour has seen the status of each node.
+    statuses: Option<Assessed>,
 }
 
 impl ClusterExecutor<'_> {
@@ -57,6 +60,7 @@ impl ClusterExecutor<'_> {
         for result in verdict.of_history.iter().skip(1) {
             results.add_check_result(&result.property);
         }
+        results.add_declared_check(BuiltInProperty::Statuses, verdict.statuses.clone());
 
         // A run with a symptom is tried again, or becomes a finding.
         if let Some(reason) = verdict.undecided.as_ref().filter(|_| verdict.symptom.is_none()) {
@@ -103,16 +107,22 @@ pub(super) fn evaluate_execution(
     // Only a workload's activity counts, and recoveries repeat it thousands of times.
     let counted = if execution.was_ready { events } else { &[] };
     let activity = ClientActivity::from_events(counted, &spec.clients.roles);
+    let mut seen = Observations {
+        started: true,
+        progress: execution.progress.clone(),
+        ..Observations::default()
+    };
+    if let Some(sampled) = &execution.sampled {
+        seen.statuses.clone_from(&sampled.statuses);
+        seen.members.clone_from(&sampled.members);
+        seen.is_cut_short = sampled.is_cut_short;
+    }
     let recorded = RecordedExecution {
         events,
         results: &results,
         activity: &activity,
         output,
-        seen: &Observations {
-            started: true,
-            progress: execution.progress.clone(),
-            ..Observations::default()
-        },
+        seen: &seen,
         load: &execution.load,
     };
     let evaluation = ObservedTest::of_recorded_execution(spec, recorded).evaluate();
@@ -121,8 +131,15 @@ pub(super) fn evaluate_execution(
     if let Some(error) = with(Outcome::Error).filter(|_| evaluation.findings.is_empty()) {
         bail!(sentence(error.note()));
     }
+    let mut properties = evaluation.properties.iter();
     Ok(ExecutionVerdict {
-        symptom: worst_symptom(&evaluation, &results, execution.symptom.clone()),
+        symptom: worst_symptom(
+            &evaluation,
+            &results,
+            execution.symptom.clone(),
+            status_symptom(spec, execution, &evaluation),
+        ),
+        statuses: properties.find(|one| BuiltInProperty::Statuses.matches(one)).cloned(),
         has_held: results.first().is_some_and(|main| main.outcome() == Outcome::Pass),
         undecided: with(Outcome::Unknown).map(|property| sentence(property.note())),
         responses: activity.responses.counts,
@@ -130,9 +147,37 @@ pub(super) fn evaluate_execution(
     })
 }
 
+/// Returns the violation that the statuses of a tour show. The tour has ended right after it.
+fn status_symptom(spec: &RunSpec, execution: &ExecutionRecord, evaluation: &Evaluation) -> Option<Symptom> {
+    let first_ns = execution.steps.first()?.invoked_ns;
+    let time_ns = execution.end_ns.saturating_sub(first_ns);
+    let find = |property: BuiltInProperty| {
+        let finding = evaluation.findings.iter().find(|one| one.property == property.id())?;
+        Some(Symptom::from_finding(Finding {
+            time_ns,
+            ..finding.clone()
+        }))
+    };
+    let stuck_follower = || {
+        let wait_ns = execution.end_ns.saturating_sub(nanos(spec.checks.liveness_bound))..execution.end_ns;
+        Some(Symptom {
+            starvation: execution.load.describe_cpu_starvation(&wait_ns),
+            ..find(BuiltInProperty::FollowersCatchUp)?
+        })
+    };
+    find(BuiltInProperty::OneLeader)
+        .or_else(|| find(BuiltInProperty::MembersAgree))
+        .or_else(stuck_follower)
+}
+
 /// Chooses between the violations of a run and the symptom that has `ended` it, such as an exit or a timeout. That one may
 /// be excused later, so it must not stand for a violation that cannot.
-fn worst_symptom(evaluation: &Evaluation, of_history: &[CheckResult], ended: Option<Symptom>) -> Option<Symptom> {
+fn worst_symptom(
+    evaluation: &Evaluation,
+    of_history: &[CheckResult],
+    ended: Option<Symptom>,
+    of_statuses: Option<Symptom>,
+) -> Option<Symptom> {
     let is_of_history =
         |id: &str| id == BuiltInProperty::Durability.id() || of_history.iter().any(|one| one.property.id() == id);
     if let Some(finding) = evaluation
@@ -155,6 +200,7 @@ fn worst_symptom(evaluation: &Evaluation, of_history: &[CheckResult], ended: Opt
             is_outage: false,
             ..exit
         },
+        _ if let Some(symptom) = of_statuses => symptom,
         _ if violated.class() == PropertyClass::Liveness => Symptom::new(STOPS_SERVING, &detail).into_outage(),
         _ => Symptom::with_message(REPORTS_PROBLEM, &detail, violated.quote()),
     })

@@ -27,6 +27,7 @@ use tribunal_harness::config::nemesis::trigger_set::KILL;
 use tribunal_harness::config::spec::RunSpec;
 use tribunal_harness::config::variation::SettingsVariation;
 use tribunal_harness::config::{BoxClient, ClientContext, Node};
+use tribunal_harness::execution::tour::TourStatuses;
 use tribunal_harness::support::nanos;
 use tribunal_harness::support::threads::lock;
 
@@ -63,6 +64,7 @@ pub(super) struct ClusterExecutor<'a> {
     /// kept as long as its last operation succeeded.
     pub kept_client: RefCell<Option<BoxClient>>,
     pub cluster: RecordedCluster,
+    pub statuses: Arc<TourStatuses>,
 }
 
 /// One run of the nodes, while it lasts.
@@ -96,9 +98,11 @@ impl<'a> ClusterExecutor<'a> {
         config.network = spec.cluster.network;
         config.workload = Some(spec.clients.workload.name().to_owned());
         config.etcd_flags.clone_from(&spec.config.etcd_flag);
+        let statuses = Arc::<TourStatuses>::default();
         Ok(Self {
             shared,
-            cluster: RecordedCluster::open(config)?,
+            cluster: RecordedCluster::open(config, statuses.clone())?,
+            statuses,
             env: ToolEnv::new(spec.seed),
             spec,
             variation,
@@ -176,6 +180,7 @@ impl<'a> ClusterExecutor<'a> {
         };
         let mut execution = session.execution.take();
         execution.end_ns = monotonic_ns();
+        execution.sampled = self.statuses.end(|| self.roles().replicas).map(Box::new);
         session.nemesis.lock().await.undo_all().await?;
 
         let symptom = match ended {

@@ -12,6 +12,7 @@ use super::nodes::{ClusterFiles, DiskActivity};
 use super::plan::RestartOrder;
 use super::symptom::Symptom;
 use tribunal_harness::checks::load::MachineLoad;
+use tribunal_harness::checks::observations::Observations;
 use tribunal_harness::execution::first_requests::SetupError;
 use tribunal_harness::execution::tour::{NoEffectReason, TourStep};
 
@@ -46,6 +47,8 @@ pub(super) struct ExecutionRecord {
     pub progress: Option<Vec<NodeProgress>>,
     /// The load of the machine, since the start of the liveness check if there was one.
     pub load: MachineLoad,
+    /// The statuses that a tour has sampled.
+    pub sampled: Option<Box<Observations>>,
     pub symptom: Option<Symptom>,
 }
 

@@ -9,6 +9,7 @@ use tribunal_reports::{grouped, plural};
 use super::plan::CrashPlan;
 use super::recording::CrashKind;
 use super::results::{FileOperationCoverage, SearchResults};
+use tribunal_harness::checks::coverage::whole_run_property;
 use tribunal_harness::checks::evaluate::ObservedTest;
 use tribunal_harness::config::spec::RunSpec;
 use tribunal_harness::support::counted;
@@ -66,6 +67,15 @@ fn add_coverage(results: &SearchResults, spec: &RunSpec, properties: &mut Vec<As
     ]);
 
     properties.extend(results.unexercised_checks.values().flatten().cloned());
+    properties.extend(results.declared_checks.iter().map(|(check, coverage)| {
+        let gap = Assessment::untested("no tour completed a step, after which the nodes are compared");
+        coverage
+            .clone()
+            .unwrap_or_else(|| check.property(gap.with_remedy("raise --time-limit").fail_if_untested()))
+    }));
+    let has_failure = !results.findings.is_empty() || results.totals.unprovoked_exit.is_some();
+    properties
+        .extend((has_failure && results.workloads.failed > 0).then(|| whole_run_property(results.workloads.succeeded)));
     properties.extend(single_node_property(spec));
     properties.extend(untested_workloads_property(spec));
     if !plan.fails_power {
@@ -399,6 +409,26 @@ pub(super) mod tests {
         ];
         assert_eq!([cases[0].0, cases[1].0], [0, 3], "{cases:?}");
         cases.map(|(_, property)| property)
+    }
+
+    #[test]
+    fn declared_status_needs_a_tour_that_has_seen_every_node() {
+        let check = BuiltInProperty::Statuses;
+        let row =
+            |nodes: u64| check.property(Assessment::from_observation_count(nodes, String::new()).fail_if_untested());
+        for (tours, expected) in [
+            (&[None][..], 3),
+            (&[Some(0), None], 3),
+            (&[Some(0), Some(3), Some(0), None], 0),
+        ] {
+            let (code, _) = verdict_after_change(check.id(), &[], |results| {
+                results.declared_checks.insert(check, None);
+                for nodes in tours {
+                    results.add_declared_check(check, nodes.map(row));
+                }
+            });
+            assert_eq!(code, expected, "{tours:?}");
+        }
     }
 
     #[test]

@@ -24,7 +24,7 @@ use tribunal_harness::checks::agreement::{Agreement, Members};
 use tribunal_harness::checks::replica_dumps::NodeDumps;
 use tribunal_harness::config::capabilities::ReplicaComparison;
 use tribunal_harness::support::threads::lock;
-use tribunal_harness::verdict::Assessed;
+use tribunal_harness::verdict::{Assessed, BuiltInProperty};
 
 /// Time for replicas that may return stale data to show a write, as in an ordinary run.
 const STALENESS_MAX: Duration = Duration::from_secs(3);
@@ -143,7 +143,7 @@ async fn run_recovery(session: &ClusterSession<'_>, recovery: &RecoveryInput) ->
         if session.executor.spec.system.routes_to_leader() {
             clients.truncate(1);
         }
-        if !compare_replicas(session).await? {
+        if !compare_replicas(session, None).await? {
             for client in clients.iter_mut().skip(1) {
                 client.read_all(&keys).await?;
             }
@@ -204,8 +204,11 @@ async fn send_and_poll(session: &ClusterSession<'_>, client: &mut CrashClient<'_
 }
 
 /// Waits until the replicas have caught up, and compares them. Returns false if the system offers no way to do that.
-/// No client may be writing.
-pub(super) async fn compare_replicas(session: &ClusterSession<'_>) -> Result<bool, Symptom> {
+/// No client may be writing. A tour has `initial` dumps, and so can tell whether `holds` shows its writes.
+pub(super) async fn compare_replicas(
+    session: &ClusterSession<'_>,
+    initial: Option<&NodeDumps>,
+) -> Result<bool, Symptom> {
     let executor = session.executor;
     let began = Instant::now();
     let mut dumps = None;
@@ -213,7 +216,11 @@ pub(super) async fn compare_replicas(session: &ClusterSession<'_>) -> Result<boo
         dumps = NodeDumps::at_rest(executor.cluster.cluster(), session.patience)
             .await
             .map(Box::new);
-        let Some(dumps) = &dumps else { return Ok(false) };
+        let Some(dumps) = &mut dumps else { return Ok(false) };
+        if let Some(initial) = initial {
+            dumps.compare_with_start(initial);
+            lock(&executor.shared.results).add_declared_check(BuiltInProperty::Replicas, dumps.coverage_property());
+        }
         dumps.assess()
     } else {
         let nodes = session.nodes.all();

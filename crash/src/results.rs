@@ -12,7 +12,7 @@ use super::plan::CrashPlan;
 use super::recording::{CrashKind, Recording, valid_crash_positions};
 use tribunal_harness::checks::evaluate::CrashTestTotals;
 use tribunal_harness::execution::tour::NoEffectReason;
-use tribunal_harness::verdict::Assessed;
+use tribunal_harness::verdict::{Assessed, BuiltInProperty};
 
 /// The history of the last state whose check gave no verdict.
 pub(super) const UNDECIDED_FILE: &str = "undecided.jsonl";
@@ -27,6 +27,8 @@ pub(super) struct SearchResults {
     /// The numbers of recordings of the workload that were used completely, and only in part.
     pub whole_recordings: u64,
     pub truncated_recordings: u64,
+    /// Whether each workload has reached its end without a failure.
+    pub workloads: AttemptCounts,
     /// The largest number of client operations in a recording, and the largest padded value.
     pub operations_max: usize,
     pub value_bytes_max: u32,
@@ -56,6 +58,8 @@ pub(super) struct SearchResults {
     pub history: Vec<Event>,
     /// For each check beside the workload's own, its row as long as no history has exercised it.
     pub unexercised_checks: BTreeMap<String, Option<Assessed>>,
+    /// For the `status` and the `holds` of the system file, the best coverage that a tour has had so far.
+    pub declared_checks: BTreeMap<BuiltInProperty, Option<Assessed>>,
     pub totals: CrashTestTotals,
     /// The reason why Tribunal cannot build or judge this system's crash states, with the remedy.
     pub obstacle: Option<String>,
@@ -81,7 +85,7 @@ impl Occurrences {
 #[derive(Clone, Copy, Default)]
 pub(super) struct AttemptCounts {
     pub succeeded: u64,
-    failed: u64,
+    pub failed: u64,
 }
 
 impl AttemptCounts {
@@ -115,6 +119,16 @@ impl SearchResults {
             .entry(property.id().to_owned())
             .or_insert_with(|| Some(property.clone()));
         row.take_if(|_| property.verdict() != Outcome::Vacuous);
+    }
+
+    /// Notes the coverage of a declared check in one tour. One that has covered every node is enough.
+    pub(crate) fn add_declared_check(&mut self, check: BuiltInProperty, coverage: Option<Assessed>) {
+        if let Some(best) = self.declared_checks.get_mut(&check) {
+            *best = best
+                .take()
+                .filter(|best| coverage.is_none() || best.gap().is_none())
+                .or(coverage);
+        }
     }
 
     /// Counts the crash points of a recording of the workload.

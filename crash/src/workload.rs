@@ -101,7 +101,8 @@ async fn run_workload_script(session: &ClusterSession<'_>, script: &WorkloadScri
         }
         WorkloadShape::Tour => {
             tour::run(session, client, script.seed, script.time, started_ns).await?;
-            if session.execution.borrow().open_change.is_some() {
+            let executor = session.executor;
+            if session.execution.borrow().open_change.is_some() || executor.statuses.has_violation(&executor.spec) {
                 return Ok(());
             }
 

@@ -105,6 +105,31 @@ fn walk_upgrades_every_node_of_a_correct_store_beside_a_set() {
 }
 
 #[test]
+fn run_without_a_walk_upgrades_every_node_and_its_files() {
+    let Some(dir) = store() else { return };
+    edit_system_file(
+        dir.path(),
+        "[node]\n",
+        "[node]\nfiles.'node.conf' = 'version {option.version}'\n",
+    );
+    let show = "import pathlib, sys\nprint(*(path.read_text() for word in sys.argv for path in pathlib.Path(word).glob('node.conf')))\n";
+    let server = dir.path().join("server.py");
+    let code = fs::read_to_string(&server).expect("the store's code");
+    fs::write(server, code.replace("if __name__", &format!("{show}if __name__"))).expect("written");
+
+    let flags = "--system store.toml --nemesis none --time-limit 2s --liveness-bound 1m --upgrade-to version=2";
+    let report = run(dir.path(), flags);
+    assert_eq!(
+        ["upgraded", "audited"].map(|id| verdict_of(&report, id)),
+        [Some(Outcome::Pass); 2]
+    );
+    for node in 1..=3 {
+        let log = fs::read_to_string(dir.path().join(format!("runs/run/latest/nodes/n{node}/log"))).expect("a log");
+        assert!(log.lines().any(|line| line == "version 2"), "{log}");
+    }
+}
+
+#[test]
 fn default_run_finds_a_faulty_migration() {
     let Some(dir) = store() else { return };
     let system = "--system store.toml:bug=migration-drops-keys,snapshot_every=4,version=1 --upgrade-to version=2";

@@ -119,6 +119,7 @@ impl SearchWorker<'_> {
             return self.check_workload(execution, HistoryChecks::All);
         }
         if let Some(exit) = execution.symptom.take().filter(|symptom| symptom.kind == EXITS) {
+            lock(&self.shared.results).workloads.add(false);
             lock(&self.shared.results).totals.unprovoked_exit = Some((
                 Observations {
                     started: true,
@@ -164,6 +165,7 @@ impl SearchWorker<'_> {
         let events = build_workload_history(&execution.steps, liveness.as_deref());
         let verdict = self.executor.evaluate(execution, &events, checks)?;
         lock(&self.shared.results).totals.responses.add(verdict.responses);
+        lock(&self.shared.results).workloads.add(verdict.symptom.is_none());
         let Some(symptom) = verdict.symptom else {
             return Ok(true);
         };

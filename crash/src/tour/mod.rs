@@ -15,19 +15,22 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_harness::support::waiting::watch;
 use tribunal_history::text::listed;
 use tribunal_history::{Fault, FaultKind, NodeId};
-use tribunal_nemesis::{Effect, PlacedFault, fault_name};
+use tribunal_nemesis::{Effect, PlacedFault, Target as _, fault_name};
 use tribunal_world_process::ClusterTarget;
 use tribunal_world_process::disk::monotonic_ns;
 
 use self::load::{ClientLoad, WritePace};
 use super::client::CrashClient;
-use super::execute::{AbortReason, ClusterSession, WATCH_INTERVAL};
+use super::execute::{AbortReason, ClusterExecutor, ClusterSession, WATCH_INTERVAL};
 use super::recover::compare_replicas;
 use tribunal_harness::checks::coverage::may_be_a_log;
+use tribunal_harness::checks::replica_dumps::NodeDumps;
+use tribunal_harness::config::capabilities::ReplicaComparison;
 use tribunal_harness::execution::tour::{
     FAILOVER_MAX, NoEffectReason, StepResult, Tour, TourHost, TourStep, perform_fault,
 };
 use tribunal_harness::support::threads::lock;
+use tribunal_harness::verdict::BuiltInProperty;
 
 /// The wait for a write while nodes are away, once the store has turned out to need all of them.
 const STALL_MIN: Duration = Duration::from_secs(2);
@@ -46,6 +49,7 @@ pub(super) async fn run<'a>(
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let load = ClientLoad::default();
     let roles = session.executor.roles();
+    let initial_dumps = begin_declared_checks(session, roles.replicas.len()).await;
 
     let homes = (0..session.executor.spec.clients.count)
         .zip(roles.replicas.iter().copied().cycle())
@@ -63,6 +67,7 @@ pub(super) async fn run<'a>(
         load: &load,
         nodes_with_clients: homes.iter().map(|(_, node)| *node).collect(),
         time: Cell::new(time),
+        initial_dumps,
     };
     let mut tour = Tour {
         host: &host,
@@ -74,7 +79,28 @@ pub(super) async fn run<'a>(
     tokio::select! {
         ended = host.run_steps(&mut tour, started_ns) => ended,
         _ = clients => Ok(()),
+        () = session.nodes.cluster.sample_statuses(), if session.executor.spec.system.has_status() => Ok(()),
     }
+}
+
+/// Makes a pass depend on the `status` and the `holds` of the system file. Returns the dumps from before the tour.
+async fn begin_declared_checks(session: &ClusterSession<'_>, replicas: usize) -> Option<NodeDumps> {
+    let executor = session.executor;
+    let system = &executor.spec.system;
+    let require = |check| _ = lock(&executor.shared.results).declared_checks.entry(check).or_default();
+    if replicas < 2 {
+        return None;
+    }
+
+    if system.has_status() {
+        require(BuiltInProperty::Statuses);
+        executor.statuses.begin(&executor.env);
+    }
+    if system.replica_comparison != ReplicaComparison::Never {
+        return None;
+    }
+    let dumps = NodeDumps::at_rest(executor.cluster.cluster(), Duration::ZERO).await;
+    dumps.inspect(|_| require(BuiltInProperty::Replicas))
 }
 
 struct RecordingTourHost<'a> {
@@ -83,6 +109,7 @@ struct RecordingTourHost<'a> {
     nodes_with_clients: BTreeSet<NodeId>,
     /// The time after which no further step begins.
     time: Cell<Duration>,
+    initial_dumps: Option<NodeDumps>,
 }
 
 impl RecordingTourHost<'_> {
@@ -183,8 +210,8 @@ impl RecordingTourHost<'_> {
         if self.session.executor.shared.is_over() {
             return Ok(false);
         }
-        if serves && tour.replicas.len() > 1 && self.stop_clients().await {
-            compare_replicas(self.session).await?;
+        if serves && tour.replicas.len() > 1 && !self.check_replicas(&tour.replicas).await? {
+            return Ok(false);
         }
 
         if let Some(visit) = self.session.execution.borrow_mut().tour.visits.last_mut() {
@@ -197,6 +224,26 @@ impl RecordingTourHost<'_> {
             visit.effect = Some(if serves { effect } else { stuck() });
         }
         Ok(serves)
+    }
+
+    /// Waits for the followers, and compares the nodes at rest. Returns false if their statuses show a violation.
+    async fn check_replicas(&self, replicas: &[NodeId]) -> Result<bool, AbortReason> {
+        let ClusterExecutor {
+            spec, statuses, shared, ..
+        } = self.session.executor;
+        let watch = watch(WATCH_INTERVAL, || shared.is_stopped());
+        if spec.system.has_status()
+            && let Some(leader) = self.target().leader().await
+        {
+            let writes = || self.load.acknowledged_writes.get();
+            statuses.await_followers(spec, &watch, leader, replicas, writes).await;
+        }
+
+        if !statuses.has_violation(spec) && self.stop_clients().await {
+            compare_replicas(self.session, self.initial_dumps.as_ref()).await?;
+            statuses.sample_quiet_cluster(spec, &watch, replicas).await;
+        }
+        Ok(!statuses.has_violation(spec))
     }
 
     /// Files outside the data directories would keep their newest contents in every crash state.

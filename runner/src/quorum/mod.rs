@@ -322,7 +322,7 @@ impl Quorum {
     }
 
     /// Returns the result of the experiment under the name of this size, and keeps whatever else went wrong. The run is too
-    /// short for its other passes and its coverage to mean anything.
+    /// short for its other passes and its coverage to mean anything, but it must have seen a declared `status` and `holds`.
     fn keep_results(&self, mut test: RenderedTest, part: &Part, results: &mut Results) -> Assessed {
         let nodes = part.nodes;
         let (main, id) = match self.recall {
@@ -345,8 +345,11 @@ impl Quorum {
             }
             results.findings.push(finding);
         }
+        let is_declared =
+            |one: &Assessed| BuiltInProperty::Statuses.matches(one) || BuiltInProperty::Replicas.matches(one);
         test.properties.retain(|one| match (one.class(), one.verdict()) {
             (_, Outcome::Pass) => BuiltInProperty::NoCrash.matches(one) && part.is_first && nodes == *self.sizes.end(),
+            (PropertyClass::Coverage, Outcome::Fail) if is_declared(one) => true,
             (PropertyClass::Coverage, _) => BuiltInProperty::QuorumProbes.matches(one),
             (_, verdict) => verdict != Outcome::Vacuous && !main.matches(one),
         });

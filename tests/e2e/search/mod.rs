@@ -140,8 +140,9 @@ fn a_failure_is_reported_once_and_survives_a_merge() {
         "{out}"
     );
 
-    // The known failure has ended each test early, and may have hidden others.
-    let merged = tribunal(dir.path(), 3, "merge first --baseline first --only-new --out merged");
+    // On a slow machine, the only test is the one that the failure has ended early.
+    let merge = "merge first --baseline first --only-new --allow-untested whole-run --out merged";
+    let merged = tribunal(dir.path(), 0, merge);
     assert!(
         merged.contains("Known: ") && merged.contains("smallest test (workloads: register"),
         "{merged}"

@@ -95,7 +95,7 @@ impl NodeDumps {
     }
 
     /// Notes whether the dumps are those from before the first request. A dump of the wrong table always agrees.
-    pub(crate) fn compare_with_start(&mut self, initial: &Self) {
+    pub fn compare_with_start(&mut self, initial: &Self) {
         self.is_unchanged = self.held == initial.held;
     }
 
@@ -149,7 +149,7 @@ impl NodeDumps {
     }
 
     /// Returns the property that the comparison, which the system file asks for, could have shown a difference.
-    pub(crate) fn coverage_property(&self) -> Option<Assessed> {
+    pub fn coverage_property(&self) -> Option<Assessed> {
         let applies = !self.has_one_node() && self.differing_items().is_empty();
         let remedy = "check `holds` with `tribunal doctor`";
         applies

@@ -12,7 +12,7 @@ use tribunal_disk::model::FileTree;
 use tribunal_disk::{Control, Faults, RecordingSettings};
 use tribunal_history::crash::{CrashCause, NodeExit};
 use tribunal_history::{MemberId, NodeId};
-use tribunal_world::recorder::NoRecorder;
+use tribunal_world::ClusterRecorder;
 
 use super::{Cluster, ClusterTarget, startup};
 use crate::lifecycle::launcher::node_command;
@@ -23,16 +23,21 @@ use crate::observation::probes::Probe;
 use crate::support::error::WorldError;
 use crate::support::log_tail::{log_size, read_tail};
 use crate::system::config::ClusterConfig;
-use crate::system::layout::ASSERTIONS_PREFIX;
+use crate::system::layout::{ASSERTIONS_PREFIX, Layout};
 use crate::system::{DiskMode, System};
 
 /// The cluster of a crash test. Nothing monitors or restarts its nodes.
 #[derive(Debug)]
 pub struct RecordedCluster(Cluster);
 
+/// Clients with `route = "leader"` need to know the leader at all times, and a slow probe never runs on demand.
+fn follows_leader(layout: &Layout) -> bool {
+    layout.routes_to_leader() || layout.timeouts().leader > LEADER_TIMEOUT
+}
+
 impl RecordedCluster {
     /// Claims the addresses of the nodes. This blocks, and must be called in a Tokio runtime.
-    pub fn open(mut config: ClusterConfig) -> Result<Self, WorldError> {
+    pub fn open(mut config: ClusterConfig, recorder: Arc<dyn ClusterRecorder>) -> Result<Self, WorldError> {
         let is_alone = config.nodes == 1;
         config.own_disks = true;
         config.bypass_links = is_alone;
@@ -40,13 +45,11 @@ impl RecordedCluster {
         if let System::Builtin(builtin) = &mut config.system {
             builtin.disk = DiskMode::Real;
         }
-        let (monitor, _) = Cluster::open(config, Arc::new(NoRecorder))?;
+        let (monitor, _) = Cluster::open(config, recorder)?;
         let layout = Arc::clone(&monitor.supervisor.layout);
 
-        // Clients with `route = "leader"` need to know the leader at all times, and a slow probe never runs on demand.
-        let follows_leader = layout.routes_to_leader() || layout.timeouts().leader > LEADER_TIMEOUT;
         monitor.probes.clients.leader.set(is_alone.then_some(NodeId(1)));
-        let routing = (!is_alone && follows_leader).then(|| Arc::clone(&monitor));
+        let routing = (!is_alone && follows_leader(&layout)).then(|| Arc::clone(&monitor));
         let monitor_task = monitor.supervisor.harness.spawn("the cluster's monitor", async move {
             if let Some(monitor) = routing {
                 monitor.sample_repeatedly().await;
@@ -62,6 +65,14 @@ impl RecordedCluster {
     /// Returns the cluster, for clients and faults.
     pub fn cluster(&self) -> &Cluster {
         &self.0
+    }
+
+    /// Samples the statuses of the nodes until the future is dropped, unless that happens all the time anyway.
+    pub async fn sample_statuses(&self) {
+        if !follows_leader(&self.0.layout) {
+            self.0.target.monitor.sample_repeatedly().await;
+        }
+        std::future::pending::<()>().await;
     }
 
     /// Runs the system's build command, if it has one.

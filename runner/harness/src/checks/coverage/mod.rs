@@ -80,19 +80,8 @@ impl RunCoverage<'_> {
             let seen = self.seen;
             properties.extend(seen.rollout.properties(self.faults, seen.final_reads.as_deref()));
         }
-        properties.push(self.whole_run_property());
+        properties.push(whole_run_property(u64::from(!self.have_faults_ended_early())));
         properties
-    }
-
-    /// Among other runs, the failure that has ended this one may be known. It must not hide what the rest would have found.
-    fn whole_run_property(&self) -> Assessed {
-        let assessment = Assessment::pass_if_observed(
-            u64::from(!self.have_faults_ended_early()),
-            |_| "nothing ended it early".to_owned(),
-            "the remaining faults and operations were not tested",
-        );
-        let remedy = "fix that failure, or add runs that avoid it";
-        BuiltInProperty::WholeRun.property(assessment.with_remedy(remedy).fail_if_untested())
     }
 
     /// Returns what follows the operations in the headline of a pass: the faults, the leader changes if any were seen,
@@ -383,6 +372,17 @@ impl RunCoverage<'_> {
                 .property(tested.fail_if_required_and_untested(is_requested && !is_only_doubted)),
         )
     }
+}
+
+/// Among other tests, the failure that has ended a workload may be known. It must not hide what the rest would have found.
+pub fn whole_run_property(whole_workloads: u64) -> Assessed {
+    let assessment = Assessment::pass_if_observed(
+        whole_workloads,
+        |count| format!("{} ran to the end", count.format_with_noun("workload")),
+        "the remaining faults and operations were not tested",
+    );
+    let remedy = "fix that failure, or add runs that avoid it";
+    BuiltInProperty::WholeRun.property(assessment.with_remedy(remedy).fail_if_untested())
 }
 
 pub fn may_be_a_log(path: &Path) -> bool {

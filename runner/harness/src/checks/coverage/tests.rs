@@ -163,3 +163,17 @@ fn allow_untested_values_match_property_ids() {
         assert_eq!(CoverageGap::from_str(gap.id(), false), Ok(*gap));
     }
 }
+
+#[test]
+fn early_end_is_a_gap_unless_another_run_reaches_the_end() {
+    BuiltInProperty::WholeRun.assert_expected_outcomes([1, 0].map(whole_run_property));
+
+    let mut ended_early = whole_run_property(0);
+    ended_early.excuse(crate::verdict::Excuse::EndedEarly);
+    let mut sum = crate::verdict::outcome::PropertySum::default();
+    let verdicts = [ended_early, whole_run_property(1)].map(|run| {
+        sum.add(&[run]);
+        sum.properties()[0].verdict()
+    });
+    assert_eq!(verdicts, [Outcome::Fail, Outcome::Pass]);
+}

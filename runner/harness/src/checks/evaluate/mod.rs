@@ -140,21 +140,22 @@ impl ObservedTest<'_> {
             missing_coverage(properties).for_each(|gap| gap.excuse(Excuse::Undecided));
         }
 
-        let Ok(live) = self.live_run else { return };
-        let seen = live.run.seen;
-        let verdict = decide(properties, seen.interrupted);
+        let live = self.live_run.ok();
+        let seen = live.map(|live| live.run.seen);
+        let verdict = decide(properties, seen.is_some_and(|seen| seen.interrupted));
         if verdict == RunOutcome::Pass {
-            properties.extend(live.undetected_defect_property());
+            properties.extend(live.and_then(LiveRun::undetected_defect_property));
         }
 
         // A run that ended early is expected to lack coverage. If that lack decides the outcome, it must remain a
         // failure, or the run could pass.
         if verdict != RunOutcome::InsufficientCoverage {
-            let is_expected =
-                |gap: &&mut Assessed| seen.is_cut_short || !seen.started || BuiltInProperty::WholeRun.matches(&**gap);
-            missing_coverage(properties)
-                .filter(is_expected)
-                .for_each(|gap| gap.excuse(Excuse::EndedEarly));
+            let is_cut_short = seen.is_some_and(|seen| seen.is_cut_short || !seen.started);
+            for gap in missing_coverage(properties) {
+                if is_cut_short || BuiltInProperty::WholeRun.matches(&*gap) {
+                    gap.excuse(Excuse::EndedEarly);
+                }
+            }
         }
     }
 }

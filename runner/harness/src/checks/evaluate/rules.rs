@@ -2,7 +2,7 @@
 
 use tribunal_checker::{Consistency, convergence, durability};
 use tribunal_history::Property;
-use tribunal_history::{AnomalyClass, Event, Finding, Outcome, Phase, PropertyClass};
+use tribunal_history::{AnomalyClass, Event, Finding, Outcome, Phase, PropertyClass, Schedule};
 
 use super::{Evaluation, NodeStates, Observed, ObservedTest, RecoveryProbe};
 use crate::checks::agreement::Difference;
@@ -169,6 +169,22 @@ fn replicas(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
     }
     if let Ok(live) = test.live_run {
         status::add_properties(live.run, events, properties, findings);
+    } else if let (Ok(spec), Ok(RecoveryProbe { load, .. })) = (test.spec, test.recovery)
+        && !seen.members.is_empty()
+    {
+        // The tour of a crash test has sampled these members.
+        let schedule = &Schedule::default();
+        status::add_properties(
+            FinishedRun {
+                spec,
+                schedule,
+                seen,
+                load,
+            },
+            events,
+            properties,
+            findings,
+        );
     }
     properties.extend(seen.acknowledged.as_ref().map(Assessed::from));
     Ok(())

@@ -6,14 +6,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribunal_env::Env;
 use tribunal_history::NodeId;
 use tribunal_history::status::StatusSample;
-use tribunal_nemesis::Waited;
+use tribunal_nemesis::{Waited, Watch};
 use tribunal_workload::Client as _;
 use tribunal_world::World;
 
 use super::{PhaseRunner, RunWorker};
 use crate::checks::status::{CatchUpGap, StuckFollower};
+use crate::config::spec::RunSpec;
 use crate::execution::recorder::Recorder;
 use crate::support::nanos;
 
@@ -23,7 +25,7 @@ const BOUNDS_MAX: u32 = 4;
 /// The interval between writes after the faults. A follower may learn the commit index only from the next entry.
 const WRITE_INTERVAL: Duration = Duration::from_millis(700);
 
-pub(super) struct CatchUpWait<'a> {
+pub(crate) struct CatchUpWait<'a> {
     recorder: &'a Recorder,
     bound: Duration,
     began: Duration,
@@ -148,23 +150,30 @@ impl<W: World> PhaseRunner<'_, W> {
         let _ = self.workload_watch().retry(Duration::MAX, write_and_poll).await;
     }
 
-    /// Samples the cluster after its last request, until that has refuted or confirmed each suspicion.
     pub(super) async fn sample_quiet_cluster(&self) {
-        if !self.spec.system.has_status() {
-            return;
+        if self.spec.system.has_status() {
+            let mut nodes = self.world.nodes();
+            nodes.retain(|node| !self.recorder.has_exited(*node));
+            sample_quiet_cluster(self.spec, self.recorder, &self.watch(), &nodes).await;
         }
-        let mut nodes = self.world.nodes();
-        nodes.retain(|node| !self.recorder.has_exited(*node));
-        let began_ns = nanos(self.recorder.elapsed());
-        self.recorder.with_statuses(|log| log.quiet_since_ns = Some(began_ns));
-
-        let checks = self.spec.system.status_checks;
-        let is_settled = || self.recorder.with_statuses(|log| log.is_settled(&nodes, checks));
-        let waited = self.watch().until(self.spec.checks.liveness_bound, is_settled).await;
-        self.recorder.with_statuses(|log| match waited {
-            Waited::Met(()) => {}
-            Waited::Missed(()) => log.confirm_rivals(&nodes),
-            Waited::Blind => log.quiet_since_ns = None,
-        });
     }
+}
+
+/// Samples the cluster after its last request, until that has refuted or confirmed each suspicion.
+pub(crate) async fn sample_quiet_cluster(
+    spec: &RunSpec,
+    recorder: &Recorder,
+    watch: &Watch<'_, impl Env>,
+    nodes: &[NodeId],
+) {
+    let began_ns = nanos(recorder.elapsed());
+    recorder.with_statuses(|log| log.quiet_since_ns = Some(began_ns));
+
+    let is_settled = || recorder.with_statuses(|log| log.is_settled(nodes, spec.system.status_checks));
+    let waited = watch.until(spec.checks.liveness_bound, is_settled).await;
+    recorder.with_statuses(|log| match waited {
+        Waited::Met(()) => {}
+        Waited::Missed(()) => log.confirm_rivals(nodes),
+        Waited::Blind => log.quiet_since_ns = None,
+    });
 }

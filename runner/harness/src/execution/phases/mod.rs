@@ -14,7 +14,7 @@
 //! The phases only record what happens; `checks` evaluates it afterward. Two flags end a run early: `ends_workload`
 //! leaves only the recovery and the final reads, and `stop` skips those too.
 
-mod catch_up;
+pub(crate) mod catch_up;
 mod follower_reads;
 mod followers;
 pub(crate) mod partial_partitions;

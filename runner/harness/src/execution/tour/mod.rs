@@ -6,6 +6,7 @@
 //!
 //! A crash test records a tour, and `--trigger tour` performs one in a live run. Each has its own [`TourHost`].
 
+mod statuses;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::{Effect, Waited};
 use tribunal_world_process::ClusterTarget;
 
+pub use self::statuses::TourStatuses;
 pub(crate) use self::steps::ReplicaRoles;
 pub use self::steps::TourStep;
 use crate::config::spec::RunSpec;
