@@ -75,9 +75,8 @@ fn fault_with_check(way: &str) -> String {
     let check = match way {
         "silent" => "sleep 60",
         "stopping" => "sh -c 'test -e {data}/on && sleep 60'",
-        "empty" => "true",
         "garbage" => "sh -c 'echo what; exit 2'",
-        "constant" => "echo on",
+        "constant" => "true",
         _ => "test -e {data}/on",
     };
     format!(
@@ -177,8 +176,8 @@ fn reads() {
     assert_nothing_holds(Values, &["empty", "constant"], &["", ".n2"]);
 }
 
-/// The fault is on one node.
+/// The fault is on one node. A `check` needs no output, and one that prints its evidence is believed.
 #[test]
 fn fault_check() {
-    assert_nothing_holds(FaultCheck, &WAYS, &[""]);
+    assert_nothing_holds(FaultCheck, &["silent", "stopping", "garbage", "constant"], &[""]);
 }
