@@ -236,6 +236,8 @@ impl FormerIds {
 
         let property = id.property();
         let mut names = Vec::new();
+        // A probe blamed the node for its one key.
+        names.extend((id.cause() == ["locked-key"]).then(|| "not-serving".to_owned()));
         if id.anomaly().is_some() {
             self.ids
                 .insert(id.clone().with_promise(None).with_cause(None).to_string());
@@ -301,10 +303,7 @@ impl FormerIds {
 }
 
 fn panic_source_file(id: &FailureId) -> Option<String> {
-    let site = id
-        .cause()
-        .iter()
-        .find(|site| site.starts_with("in-") && site.ends_with("_rs"))?;
+    let site = id.cause().iter().rfind(|site| site.ends_with("_rs"))?;
     site.rsplit('-').next().map(str::to_owned)
 }
 
