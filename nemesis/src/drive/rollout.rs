@@ -41,9 +41,10 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
         !nodes.is_empty()
     }
 
-    /// Audits the nodes that the schedule has upgraded. A schedule with its own times goes on meanwhile.
+    /// Audits the nodes that the schedule has upgraded, once no fault keeps them from serving. A schedule with its own
+    /// times goes on meanwhile.
     pub(super) async fn audit_upgrades(&mut self, link: &WalkLink<'_>) {
-        if self.order_audits(link) && !link.rules.has_own_times {
+        if self.active.is_empty() && self.order_audits(link) && !link.rules.has_own_times {
             let began = self.now();
             self.await_orders(link).await;
             self.delay_schedule(self.now().saturating_sub(began));
