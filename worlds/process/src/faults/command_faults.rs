@@ -102,7 +102,7 @@ struct Beginning {
 #[derive(Debug)]
 enum CheckRecord {
     Proved,
-    /// It has failed in these turns of the fault, and never succeeded.
+    /// It has failed in these turns of the fault, and has not succeeded since.
     Failed(BTreeSet<u64>, String),
     /// It cannot tell, for this reason.
     Blind(String),
@@ -238,9 +238,12 @@ impl CommandFaults {
                 }
                 Err(error) => {
                     let reason = format!("`check`: {error}");
-                    if !matches!(error, CommandError::Failed { .. }) {
-                        checks.insert(subject, CheckRecord::Blind(reason));
-                    } else if let CheckRecord::Failed(turns, _) = checks
+                    // An earlier proof does not cover a check that has stopped responding.
+                    let has_responded = matches!(error, CommandError::Failed { .. });
+                    if !has_responded && matches!(checks.get(&subject), Some(CheckRecord::Proved)) {
+                        checks.remove(&subject);
+                    }
+                    if let CheckRecord::Failed(turns, _) = checks
                         .entry(subject)
                         .or_insert_with(|| CheckRecord::Failed(BTreeSet::new(), reason))
                     {
@@ -346,11 +349,18 @@ mod tests {
         assert!(!is_proved(2, Ok(String::new())));
         assert_eq!(faults.blind_checks().len(), 1);
 
-        let hang = CommandError::TimedOut {
-            program: "check".to_owned(),
-            timeout: Duration::from_secs(1),
-        };
-        assert!(!is_proved(1, Err(hang)));
-        assert_eq!(faults.blind_checks().len(), 2);
+        for (turn, gaps) in [(1, 1), (2, 2)] {
+            let hang = CommandError::TimedOut {
+                program: "check".to_owned(),
+                timeout: Duration::from_secs(1),
+            };
+            let beginning = Beginning {
+                turn,
+                ..Beginning::default()
+            };
+            let effect = faults.effect_by_check("read-only", &beginning, vec![(NodeId(1), Err(hang))]);
+            assert!(effect.into_result().is_err());
+            assert_eq!(faults.blind_checks().len(), gaps);
+        }
     }
 }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use serde_json::Value;
 use tribunal_history::{FaultKind, MemberId, NodeId};
+use tribunal_maelstrom::ErrorCode;
 use tribunal_nemesis::{Effect, FaultError, OpenChange};
 use tribunal_world::operator::RemovalPermit;
 
@@ -27,7 +28,8 @@ use crate::system::declared::function::{ADD_MEMBER, LIST_MEMBERS, REMOVE_MEMBER}
 use crate::system::file::{MembershipCommands, SystemFile};
 use crate::system::template::Template;
 
-/// Time within which a change that has begun must complete after all other faults have ended.
+/// Time within which a change that has begun must complete after all other faults have ended, unless the store needs
+/// longer for a recovery.
 pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout of one command.
@@ -71,9 +73,9 @@ struct MemberChange {
 #[derive(Debug, thiserror::Error)]
 enum RequestError {
     #[error("{0}")]
-    NotSent(String),
+    NoResponse(String),
     #[error("{0}")]
-    Failed(String),
+    Refused(String),
 }
 
 impl MemberChanges {
@@ -304,7 +306,7 @@ impl ChangeTask<'_> {
             false => (REMOVE_MEMBER, "remove", &self.commands.remove, "no longer has"),
         };
 
-        let mut result = Err(RequestError::NotSent(String::new()));
+        let mut result = Err(RequestError::NoResponse(String::new()));
         let mut attempt = 0;
         loop {
             let leader = self.monitor.leader().await;
@@ -312,20 +314,20 @@ impl ChangeTask<'_> {
                 let via = self.choose_recipient(command, leader, attempt);
                 let sent = match via {
                     Some(via) => self.run_on_member(name, command, via).await,
-                    None => Err(RequestError::NotSent(NO_MEMBER.to_owned())),
+                    None => Err(RequestError::NoResponse(NO_MEMBER.to_owned())),
                 };
 
                 // The leader's reason says more than a follower's, which may only name the leader.
                 let is_repeated = matches!(
                     (&result, &sent),
-                    (Err(RequestError::Failed(_)), Err(RequestError::Failed(_)))
+                    (Err(RequestError::Refused(_)), Err(RequestError::Refused(_)))
                 );
                 if !is_repeated || leader.is_none() || via == leader {
                     result = sent;
                 }
             }
 
-            let mut is_refused = matches!(result, Err(RequestError::Failed(_)));
+            let mut is_refused = matches!(result, Err(RequestError::Refused(_)));
             let mut reason = match &result {
                 Ok(_) => format!("`{key}` succeeded, but `list` does not show the change"),
                 Err(error) => format!("`{key}`: {error}"),
@@ -428,26 +430,24 @@ impl ChangeTask<'_> {
                 LIST_MEMBERS => probes.commands.run(call).await,
                 _ => probes.commands.run_for_effect(call).await.map(|()| String::new()),
             };
-            return output.map_err(|error| {
-                let has_run = match &error {
-                    CommandError::Failed { status, .. } => status.code().is_none_or(|code| !CANNOT_RUN.contains(&code)),
-                    other => matches!(other, CommandError::TimedOut { .. }),
-                };
-                match has_run {
-                    true => RequestError::Failed(error.to_string()),
-                    false => RequestError::NotSent(error.to_string()),
+            return output.map_err(|error| match &error {
+                CommandError::Failed { status, .. } if status.code().is_none_or(|code| !CANNOT_RUN.contains(&code)) => {
+                    RequestError::Refused(error.to_string())
                 }
+                _ => RequestError::NoResponse(error.to_string()),
             });
         }
 
         let client = probes.clients.probe_client(via);
-        let mut client = client.ok_or_else(|| RequestError::NotSent(format!("{via} serves no clients")))?;
+        let mut client = client.ok_or_else(|| RequestError::NoResponse(format!("{via} serves no clients")))?;
         let response = client.request(member_request(name, &values), Instant::now() + REQUEST_TIMEOUT);
         let response = response
             .await
-            .map_err(|error| RequestError::Failed(error.to_string()))?;
-        if let Some((_, text)) = response.as_error() {
-            return Err(RequestError::Failed(text.to_owned()));
+            .map_err(|error| RequestError::NoResponse(error.to_string()))?;
+        match response.as_error() {
+            Some((ErrorCode::TIMEOUT, text)) => return Err(RequestError::NoResponse(text.to_owned())),
+            Some((_, text)) => return Err(RequestError::Refused(text.to_owned())),
+            None => {}
         }
         let items = response.get("value").and_then(Value::as_array).into_iter().flatten();
         Ok(Vec::from_iter(items.map(item_to_text)).join("\n"))

@@ -200,7 +200,7 @@ impl Target for ClusterTarget {
 
     fn settles_within(&self) -> Duration {
         match self.supervisor.layout.declares(SystemFile::has_membership) {
-            true => SETTLE_TIMEOUT,
+            true => SETTLE_TIMEOUT.max(self.supervisor.layout.timeouts().recovery.unwrap_or_default()),
             false => self.requests.operator.settles_within(),
         }
     }
