@@ -170,7 +170,6 @@ const REAL_WORLD: &[&str] = &[
     "runner/src/doctor/",
     "runner/src/explore/",
     "runner/harness/src/backend/files.rs",
-    "runner/harness/src/checks/replica_dumps.rs",
     "runner/harness/src/config/extensions/",
     "runner/src/quorum/",
     "batch/src/search/",

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use itertools::Itertools as _;
 use tokio::time::sleep;
 use tribunal_checker::{convergence, durability};
+use tribunal_harness::verdict::Assessment;
 use tribunal_history::{NodeId, Outcome};
 use tribunal_world_process::disk::RecordingSettings;
 
@@ -219,9 +220,16 @@ pub(super) async fn compare_replicas(
         let Some(dumps) = &mut dumps else { return Ok(false) };
         if let Some(initial) = initial {
             dumps.compare_with_start(initial);
-            lock(&executor.shared.results).add_declared_check(BuiltInProperty::Replicas, dumps.coverage_property());
+            let coverage = dumps.coverage_property(executor.spec.clients.workload.name());
+            lock(&executor.shared.results).add_declared_check(BuiltInProperty::Replicas, coverage);
         }
-        dumps.assess()
+
+        // A node that cannot return its data may not have recovered.
+        let property = dumps.assess();
+        match dumps.has_errors() && !property.is_failure() {
+            true => BuiltInProperty::MembersAgree.property(Assessment::undecided(property.note())),
+            false => property,
+        }
     } else {
         let nodes = session.nodes.all();
         let clients = nodes

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use tribunal_harness::verdict::BuiltInProperty;
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Outcome, Report};
+use tribunal_history::{Outcome, Record as _, Report};
 
 use self::Source::{Dump, FaultCheck, MemberList, Reads, Status, Values};
 use crate::reference_store::edit_system_file;
@@ -164,13 +164,13 @@ fn dump() {
 
 /// The list of any one node proves a change.
 #[test]
-#[ignore = "each change that cannot be proved takes a minute"]
+#[ignore = "full tier: each change that cannot be proved takes a minute"]
 fn member_list() {
     assert_nothing_holds(MemberList, &WAYS, &[""]);
 }
 
 #[test]
-#[ignore = "each store that never responds gets the time for its start"]
+#[ignore = "full tier: each store that never responds gets the time for its start"]
 fn reads() {
     assert_nothing_holds(Reads, &["silent", "stopping", "garbage"], &["", ".n2"]);
     assert_nothing_holds(Values, &["empty", "constant"], &["", ".n2"]);

@@ -474,7 +474,7 @@ impl SystemCheck<'_> {
                 return;
             }
         }
-        self.has_written |= !matches!(workload, Workload::Queue | Workload::UniqueIds);
+        self.has_written |= tribunal_harness::checks::replica_dumps::leaves_data(&workload.to_string());
 
         let step = format!("{workload} while a node is paused");
         let reason = match self.file.nodes {

@@ -46,6 +46,11 @@ pub struct NodeDumps {
     began_ns: Option<u64>,
 }
 
+/// Returns false for a workload after which a correct node may hold nothing.
+pub fn leaves_data(workload: &str) -> bool {
+    !["queue", "unique-ids", "lock", "lease"].contains(&workload)
+}
+
 fn entries(lines: impl IntoIterator<Item = String>) -> BTreeSet<Entry> {
     let counted = lines.into_iter().sorted_unstable().dedup_with_count();
     let copies = counted.flat_map(|(count, line)| (0..count).map(move |copy| (line.clone(), copy)));
@@ -96,7 +101,7 @@ impl NodeDumps {
 
     /// Notes whether the dumps are those from before the first request. A dump of the wrong table always agrees.
     pub fn compare_with_start(&mut self, initial: &Self) {
-        self.is_unchanged = self.held == initial.held;
+        self.is_unchanged = self.held.values().all(|held| initial.held.values().contains(held));
     }
 
     /// Marks the dumps as those of a comparison between two faults.
@@ -149,11 +154,22 @@ impl NodeDumps {
     }
 
     /// Returns the property that the comparison, which the system file asks for, could have shown a difference.
-    pub fn coverage_property(&self) -> Option<Assessed> {
+    pub fn coverage_property(&self, workload: &str) -> Option<Assessed> {
+        let is_required = self.has_errors() || leaves_data(workload);
         let applies = !self.has_one_node() && self.differing_items().is_empty();
         let remedy = "check `holds` with `tribunal doctor`";
-        applies
-            .then(|| BuiltInProperty::Replicas.property(self.assess_each_node().with_remedy(remedy).fail_if_untested()))
+        applies.then(|| {
+            BuiltInProperty::Replicas.property(
+                self.assess_each_node()
+                    .with_remedy(remedy)
+                    .fail_if_required_and_untested(is_required),
+            )
+        })
+    }
+
+    /// Returns true if a node did not return its data.
+    pub fn has_errors(&self) -> bool {
+        !self.errors.is_empty()
     }
 
     fn has_one_node(&self) -> bool {
@@ -314,11 +330,13 @@ mod tests {
         };
         let same = node_dumps([&["1"]; 3]);
         let mut constant = same.clone();
-        constant.compare_with_start(&same);
+        constant.compare_with_start(&without_third(same.clone()));
+        let drained = node_dumps([&[]; 3]).coverage_property("queue");
+        assert_eq!(drained.map(|row| row.verdict()), Some(Outcome::Vacuous));
 
         for blind in [without_third(same.clone()), constant, node_dumps([&[]; 3])] {
             assert_eq!(blind.assess().verdict(), Outcome::Vacuous);
-            let properties = [&same, &blind].map(|dumps| dumps.coverage_property().expect("a row"));
+            let properties = [&same, &blind].map(|dumps| dumps.coverage_property("set").expect("a row"));
             assert_eq!(properties[1].verdict(), Outcome::Fail);
             BuiltInProperty::Replicas.assert_expected_outcomes(properties);
         }

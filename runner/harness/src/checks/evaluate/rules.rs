@@ -164,7 +164,7 @@ fn replicas(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
 
     if let Some(dumps) = &seen.holdings {
         properties.push(dumps.assess());
-        properties.extend(dumps.coverage_property());
+        properties.extend(dumps.coverage_property(test.spec?.clients.workload.name()));
         findings.extend(dumps.finding(events.last().map_or(0, Event::time_ns)));
     }
     if let Ok(live) = test.live_run {

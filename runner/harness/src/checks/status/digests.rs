@@ -15,7 +15,7 @@ use tribunal_history::{AnomalyClass, Finding, NodeId, Text, text};
 use super::Conflict;
 use crate::verdict::BuiltInProperty;
 
-/// The number of applied indexes whose claims are kept, and the number of processes for each.
+/// The number of applied indexes whose claims are kept, and that of the processes for each and of the confirmations.
 const INDEXES_MAX: usize = 30_000;
 const CLAIMS_MAX: usize = 16;
 
@@ -45,7 +45,8 @@ pub(crate) struct Digests {
     second_digests: u64,
     /// The first difference at one index.
     pub(super) suspicion: Option<Conflict>,
-    repeated: Option<Conflict>,
+    /// The beginning of each dispute that was confirmed, by the index at which that happened.
+    confirmed: BTreeMap<u64, Conflict>,
 }
 
 #[derive(Clone, Debug)]
@@ -81,7 +82,11 @@ impl Digests {
             Some(claim) if claim.sample.status.digest == *digest => self.repeat(claim, sample.time_ns),
             _ => {
                 self.states += 1;
-                self.second_digests += u64::from(earlier.is_some());
+                if earlier.is_some() {
+                    // The data may only have been behind its index.
+                    self.second_digests += 1;
+                    self.confirmed.remove(&index);
+                }
                 Claim {
                     sample: sample.clone(),
                     repeats: 0,
@@ -92,9 +97,7 @@ impl Digests {
         for other in others.iter().filter(|other| other.sample.status.digest != *digest) {
             self.add_mismatch(index, other, &claim);
         }
-        if claim.repeats == 0 {
-            self.add_state(sample);
-        }
+        self.add_state(sample, claim.repeats > 0);
 
         others.drain(..others.len().saturating_sub(CLAIMS_MAX));
         others.push(claim);
@@ -139,13 +142,14 @@ impl Digests {
 
         // A restarted node passes through its old indexes again, and never agrees with itself.
         *mismatches += u32::from(claim.repeats == 0 && nodes[0] != nodes[1]);
-        if *mismatches >= MISMATCHES_MIN || other.is_at_rest && claim.is_at_rest {
-            self.repeated.get_or_insert_with(|| conflict.clone());
+        let is_confirmed = *mismatches >= MISMATCHES_MIN || other.is_at_rest && claim.is_at_rest;
+        if is_confirmed && self.confirmed.len() < CLAIMS_MAX {
+            self.confirmed.entry(index).or_insert_with(|| conflict.clone());
         }
     }
 
-    /// Remembers a new state, and credits the nodes that have had the same data, at whichever index.
-    fn add_state(&mut self, sample: &StatusSample) {
+    /// Remembers a state, and credits the nodes that have had the same data, at whichever index.
+    fn add_state(&mut self, sample: &StatusSample, is_repeated: bool) {
         let digest = &sample.status.digest;
         let mut own = self.nodes.remove(&sample.node).unwrap_or_default();
         own.initial = own.initial.or_else(|| digest.clone());
@@ -156,7 +160,10 @@ impl Digests {
             let Some(same) = other.recent.iter().rfind(|one| one.status.digest == *digest) else {
                 continue;
             };
-            self.disputes.remove(&pair(*node, sample.node));
+            // A node that is cut off keeps repeating a state from before the dispute.
+            if !is_repeated {
+                self.disputes.remove(&pair(*node, sample.node));
+            }
             let is_witness = u64::from(is_new && own.initial != *digest && other.initial != *digest);
             own.agreements += is_witness;
             other.agreements += is_witness;
@@ -167,14 +174,15 @@ impl Digests {
             }
         }
 
+        own.recent.extend((!is_repeated).then(|| sample.clone()));
         own.recent.retain_back(RECENT_MAX);
-        own.recent.push_back(sample.clone());
         self.nodes.insert(sample.node, own);
     }
 
     /// Returns the beginning of a difference that no convention explains.
     pub(crate) fn divergence(&self) -> Option<&Conflict> {
-        self.repeated.as_ref().filter(|_| self.index_follows_data())
+        let first = self.confirmed.values().min_by_key(|conflict| conflict.second.time_ns);
+        first.filter(|_| self.index_follows_data())
     }
 
     /// Returns the first difference that may have led to another finding.
@@ -200,8 +208,15 @@ impl Digests {
         self.nodes.get(&node).map_or(0, |replica| replica.agreements)
     }
 
-    pub(super) fn awaits_agreement(&self, node: NodeId) -> bool {
-        self.has_changed(node) && self.agreements(node) == 0
+    /// Returns the time of the last response of this node with a digest that another has had.
+    pub(super) fn agreed_ns(&self, node: NodeId) -> Option<u64> {
+        Some(self.nodes.get(&node)?.agreed.as_ref()?.time_ns)
+    }
+
+    pub(super) fn is_disputed(&self, node: NodeId) -> bool {
+        self.disputes
+            .keys()
+            .any(|[one, other]| one != other && [one, other].contains(&&node))
     }
 }
 
@@ -239,7 +254,7 @@ mod tests {
         for index in 0..2 * INDEXES_MAX as u64 {
             digests.add(&sample(index, 1, &format!("- - {index} {index}")));
         }
-        assert!(digests.claims.len() <= INDEXES_MAX && digests.nodes[&NodeId(1)].recent.len() <= RECENT_MAX + 1);
+        assert!(digests.claims.len() <= INDEXES_MAX && digests.nodes[&NodeId(1)].recent.len() <= RECENT_MAX);
     }
 
     #[test]

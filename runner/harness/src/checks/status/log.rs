@@ -99,10 +99,26 @@ impl StatusLog {
         };
         let has_rivals = self.leaders.confirmed.is_none() && self.quiet_rivals(nodes).is_some();
         let is_disputed = self.digests.divergence().is_none()
-            && (self.quiet_dispute(nodes).is_some() || nodes.iter().any(|node| self.digests.awaits_agreement(*node)));
+            && (self.quiet_dispute(nodes).is_some()
+                || nodes
+                    .iter()
+                    .any(|node| self.digests.has_changed(*node) && !self.has_agreed_at_end(*node)));
 
         let compares = checks.digests && nodes.len() > 1 && self.stuck.is_none();
         !(nodes.iter().any(is_awaited) || checks.leaders && has_rivals || compares && is_disputed)
+    }
+
+    /// Returns true if another node has had the last data of this one. A leader may stay ahead, since its followers may
+    /// learn the commit index only from the next entry.
+    pub(super) fn has_agreed_at_end(&self, node: NodeId) -> bool {
+        let applied = |record: &NodeRecord| record.latest.status.applied;
+        let own = self.record(node).and_then(applied);
+        let is_ahead = self
+            .nodes
+            .iter()
+            .all(|(other, record)| *other == node || applied(record) < own);
+        self.digests.agreements(node) > 0
+            && (self.digests.agreed_ns(node) >= self.quiet_since_ns || is_ahead && !self.digests.is_disputed(node))
     }
 
     /// Confirms the claims to one term that have outlasted the wait on the quiet cluster.
@@ -154,7 +170,6 @@ impl StatusLog {
 fn field_names(status: &Status) -> impl Iterator<Item = &'static str> + use<> {
     let others = [
         status.role.map(|_| "role"),
-        status.leader.map(|_| "leader"),
         status.term.map(|_| "term"),
         status.digest.as_ref().map(|_| "digest"),
     ];

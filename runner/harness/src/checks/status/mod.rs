@@ -117,7 +117,7 @@ impl StatusLog {
     }
 
     /// Returns a gap unless `node` has responded until the end of the run, with one of `fields` if there are any.
-    fn sight(&self, node: NodeId, fields: &[&str]) -> Result<(), Assessment> {
+    fn blindness(&self, node: NodeId, fields: &[&str]) -> Option<Assessment> {
         let status = match fields {
             [] => "a `status`".to_owned(),
             fields => format!("a `status` with `{}`", fields.join("` or `")),
@@ -127,18 +127,18 @@ impl StatusLog {
             fields => fields.iter().filter_map(|name| record.fields.get(name)).copied().max(),
         });
         match last_ns {
-            None if self.changes().is_empty() => Err(blind("no node returned a `status`".into())),
-            None => Err(blind(text!("{node} never returned {status}"))),
+            None if self.changes().is_empty() => Some(blind("no node returned a `status`".into())),
+            None => Some(blind(text!("{node} never returned {status}"))),
             Some(ns) if Some(ns) < self.quiet_since_ns => {
-                Err(blind(text!("{node} last returned {status} at {}", moment(ns))))
+                Some(blind(text!("{node} last returned {status} at {}", moment(ns))))
             }
-            Some(_) => Ok(()),
+            Some(_) => None,
         }
     }
 
     /// Returns `None` for a node that has led in every wait, and whose index can be trusted.
     fn assess_catch_up(&self, node: NodeId) -> Option<Assessment> {
-        if let Err(gap) = self.sight(node, &["applied", "commit"]) {
+        if let Some(gap) = self.blindness(node, &["applied", "commit"]) {
             Some(gap)
         } else if self.record(node).is_some_and(|record| record.has_advanced) {
             self.catch_ups.assess(node)
@@ -148,12 +148,18 @@ impl StatusLog {
     }
 
     fn assess_digests(&self, node: NodeId) -> Assessment {
-        let sight = self.sight(node, &["digest"]).and(self.sight(node, &["applied"]));
-        sight.err().unwrap_or_else(|| match self.digests.agreements(node) {
-            0 if self.digests.has_changed(node) => blind(text!("{node} never had the digest of another node")),
-            0 => blind(text!("the digest of {node} never changed")),
-            agreements => Assessment::from_observation_count(agreements, String::new()),
-        })
+        if let Some(gap) = ["digest", "applied"]
+            .iter()
+            .find_map(|name| self.blindness(node, &[name]))
+        {
+            gap
+        } else if self.has_agreed_at_end(node) {
+            Assessment::from_observation_count(self.digests.agreements(node), String::new())
+        } else if self.digests.has_changed(node) {
+            blind(text!("no other node had the last digest of {node}"))
+        } else {
+            blind(text!("the digest of {node} never changed"))
+        }
     }
 
     /// Returns the property that no node has escaped a check. It may well be the broken one. `selected` are the fields
@@ -167,7 +173,7 @@ impl StatusLog {
         let of_node = |node: NodeId| {
             let is_checked = checks != StatusChecks::NONE || self.changes().is_empty();
             let results = [
-                self.sight(node, &[]).err().filter(|_| is_checked),
+                self.blindness(node, &[]).filter(|_| is_checked),
                 self.assess_catch_up(node).filter(|_| awaits_followers),
                 compares.then(|| self.assess_digests(node)),
             ];
@@ -175,10 +181,11 @@ impl StatusLog {
             let seen = || Assessment::from_observation_count(1, String::new());
             (node.to_string(), gap.unwrap_or_else(seen))
         };
-        // Only the leader recognizes its `id`, and that shows as its name in `leader`.
+        // `leader` and `id` only serve to find the role.
+        let was_read = |name: &str| self.has_field(if matches!(name, "leader" | "id") { "role" } else { name });
         let unread = selected
             .iter()
-            .filter(|name| !self.changes().is_empty() && !self.has_field(if **name == "id" { "leader" } else { name }));
+            .filter(|name| !self.changes().is_empty() && !was_read(name));
         let unread = unread.map(|name| ((*name).to_owned(), blind(text!("the rule for `{name}` never matched"))));
         let dispute = self.quiet_dispute(nodes).filter(|_| compares).map(|conflict| {
             let reason = text!(
@@ -215,7 +222,7 @@ impl StatusLog {
     fn leaders_property(&self, nodes: &[NodeId]) -> Assessed {
         let is_constant = |node: &&NodeId| self.record(**node).is_some_and(|record| !record.has_changed);
         let constant = nodes.iter().find(is_constant);
-        let gap = nodes.iter().find_map(|node| self.sight(*node, &[]).err());
+        let gap = nodes.iter().find_map(|node| self.blindness(*node, &[]));
         let gap = gap.or(constant.map(|node| Assessment::untested(text!("the `status` of {node} never changed"))));
 
         BuiltInProperty::OneLeader.property(match (&self.leaders.confirmed, &self.leaders.suspicion, gap) {

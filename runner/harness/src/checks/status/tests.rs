@@ -108,6 +108,35 @@ fn digests_that_differ_for_long_or_at_rest_are_a_violation() {
 }
 
 #[test]
+fn data_that_catches_up_with_its_index_is_no_violation() {
+    let log = log(200, |round, node| {
+        let index = if (20..30).contains(&round) { 20 } else { round };
+        let data = if node == 2 && (20..27).contains(&round) {
+            19
+        } else {
+            index
+        };
+        format!("- - {index} d{data}")
+    });
+    assert!(log.digests.suspicion.is_some() && log.digests.divergence().is_none());
+}
+
+#[test]
+fn early_agreement_does_not_cover_the_end() {
+    // Entries without data keep the indexes apart, so no two samples conflict.
+    let log = log(50, |round, node| {
+        let data = if node == 2 && round > 40 { 99 } else { round.min(45) };
+        format!("{} 1 {} d{data}", role(node == 1), round * 3 + u64::from(3 - node))
+    });
+    assert!(!log.is_settled(&NODES, StatusChecks::default()));
+    let gap = log.statuses_property(&NODES, StatusChecks::default(), &[]);
+    assert!(
+        gap.detail().starts_with("no other node had the last digest of n2;"),
+        "{gap:?}"
+    );
+}
+
+#[test]
 fn fields_from_different_moments_are_no_violation() {
     let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(1);
     for (writes_per_round, cached_rounds) in [(1, 1), (3, 1), (30, 1), (3, 10)] {
