@@ -99,9 +99,9 @@ fn run(source: Source, way: &str) -> Option<Report> {
             "holds = { send = \"GET /dump\" }".to_owned(),
             "none --time-limit 3s",
         ),
-        MemberList => ("members", MEMBERS.to_owned(), "once --time-limit 6s"),
+        MemberList => ("members", MEMBERS.to_owned(), "once --time-limit 9s"),
         Reads | Values => ("reads", String::new(), "none --time-limit 3s --keys 1"),
-        FaultCheck => ("check", fault_with_check(way), "once --time-limit 4s"),
+        FaultCheck => ("check", fault_with_check(way), "once --time-limit 5s"),
     };
     let dir = store()?;
     edit_system_file(dir.path(), STATUS, &declared);

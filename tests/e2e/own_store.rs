@@ -284,7 +284,9 @@ fn report_shows_leaders_and_replica_agreement() {
     let folder = toy("python");
     let hooks = "[node]\n";
     let of = |holds: &str| format!("leader = \"echo n1\"\nholds = \"{holds}\"\n{hooks}");
-    change(folder.path(), "store.toml", hooks, &of("echo same"));
+    // The first dump is from before the writes, and has to differ.
+    let holds = "sh -c 'test -e {data}.seen && echo same; touch {data}.seen'";
+    change(folder.path(), "store.toml", hooks, &of(holds));
     let (code, said) = run_with(folder.path(), "pause", 4);
     assert_eq!(code, 0, "{said}");
     let seen = report(folder.path());
@@ -309,10 +311,10 @@ fn interrupt_ends_the_wait_for_replicas_to_agree() {
         return;
     }
     let folder = toy("python");
-    // The replicas never agree.
+    // The replicas never agree. The first dump is from before the writes.
     let marker = folder.path().join("compared");
     let holds = format!(
-        "holds = \"sh -c 'touch {}; echo {{name}}'\"\n[node]\n",
+        "holds = \"sh -c 'test -e {{data}}.seen && touch {}; touch {{data}}.seen; echo {{name}}'\"\n[node]\n",
         marker.display()
     );
     change(folder.path(), "store.toml", "[node]\n", &holds);
