@@ -265,7 +265,8 @@ async fn try_other_key<E: Env, C: Client, R: Recorder>(
 
 /// Says what a node has failed to do, if anything.
 fn describe_lack(progress: &NodeProgress) -> Option<String> {
-    let (write, read) = (progress.write_after.is_some(), progress.read_after.is_some());
+    let write = progress.write_after.is_some();
+    let read = progress.read_after.is_some();
     Some(match (&progress.obstacle, write, read) {
         (_, true, true) => return None,
         (Some(Obstacle::LockedKey(key)), false, _) => {

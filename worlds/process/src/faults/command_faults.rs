@@ -85,7 +85,7 @@ impl<'a> FaultCommands<'a> {
     }
 }
 
-/// What is known about the start of a fault.
+/// The observations at the start of a fault.
 #[derive(Clone, Debug, Default)]
 struct Beginning {
     /// The number of faults before this one.

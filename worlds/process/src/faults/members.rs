@@ -225,7 +225,7 @@ impl ChangeTask<'_> {
         let supervisor = self.supervisor;
         let node = self.change.node;
 
-        // A node may join by itself as soon as it starts.
+        // A node may join without `add` as soon as it starts.
         let history = self.await_unchanged_list(true).await?;
         if self.commands.start_first {
             self.start_node().await?;

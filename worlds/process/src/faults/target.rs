@@ -365,7 +365,7 @@ impl Target for ClusterTarget {
         Ok(())
     }
 
-    /// Also starts nodes that exited by themselves; one that exits again stays down. Member changes that have begun
+    /// Also starts nodes that exited unexpectedly; one that exits again stays down. Member changes that have begun
     /// go on.
     async fn heal(&mut self) -> Result<(), FaultError> {
         let supervisor = &self.supervisor;

@@ -394,7 +394,7 @@ impl Target for SimTarget {
         Ok(())
     }
 
-    /// Also starts nodes that exited by themselves; one that exits again stays down. Membership changes in progress are
+    /// Also starts nodes that exited unexpectedly; one that exits again stays down. Membership changes in progress are
     /// completed.
     async fn heal(&mut self) -> Result<(), FaultError> {
         for active in std::mem::take(&mut self.in_force) {

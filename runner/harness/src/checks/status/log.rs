@@ -54,7 +54,8 @@ impl StatusLog {
             has_changed: false,
             has_advanced: false,
         });
-        let (old, new) = (&record.latest.status, &sample.status);
+        let old = &record.latest.status;
+        let new = &sample.status;
         record.has_changed |= old != new;
         record.has_advanced |= old.progress().zip(new.progress()).is_some_and(|(old, new)| old < new);
         if claimed_term(&record.latest) != claimed_term(&sample) {
@@ -139,7 +140,8 @@ impl StatusLog {
     /// Returns two nodes of the quiet cluster that now have different digests at one index.
     pub(super) fn quiet_dispute(&self, nodes: &[NodeId]) -> Option<Conflict> {
         self.quiet_pairs(nodes).find_map(|[first, second]| {
-            let (one, other) = (&first.latest.status, &second.latest.status);
+            let one = &first.latest.status;
+            let other = &second.latest.status;
             let index = one.applied.filter(|_| one.applied == other.applied)?;
             (one.digest.as_ref()? != other.digest.as_ref()?)
                 .then(|| Conflict::new(index, &first.latest, &second.latest))
