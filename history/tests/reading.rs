@@ -479,6 +479,48 @@ fn imports_nemesis_actions_as_nemesis_events() {
 }
 
 #[test]
+fn nemesis_action_with_one_row_begins_or_ends_a_fault() {
+    let actions = [
+        "start-cut",
+        "stop-cut",
+        "kill",
+        "compact",
+        "start",
+        "netem",
+        "stop-netem",
+        "compact",
+    ];
+    let rows = (2..)
+        .zip(actions)
+        .map(|(time, f)| format!("{{:process :nemesis, :type :info, :f :{f}, :value \"n1\", :time {time}}}\n"));
+    let text = rows.fold(
+        "{:process 0, :type :invoke, :f :read, :time 1}\n".to_owned(),
+        |text, row| text + &row,
+    );
+
+    let mut spans = BTreeMap::new();
+    for event in &read(&text).expect("reads") {
+        let Event::Nemesis(event) = event else { continue };
+        let (_, stop_ns, nodes) = spans.entry(event.step).or_insert((event.time_ns, None, 0));
+        match event.action {
+            NemesisAction::Stop => *stop_ns = Some(event.time_ns),
+            NemesisAction::Effective => *nodes = event.nodes.len(),
+            _ => {}
+        }
+    }
+    assert_eq!(
+        Vec::from_iter(spans.into_values()),
+        [
+            (2, Some(3), 1),
+            (4, Some(6), 1),
+            (5, Some(5), 1),
+            (7, Some(8), 1),
+            (9, Some(9), 0)
+        ]
+    );
+}
+
+#[test]
 fn guesses_specification_only_if_values_fit() {
     let history = |rows: &[(&str, &str, &str)]| {
         let mut text = String::new();

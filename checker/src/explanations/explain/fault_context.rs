@@ -69,9 +69,11 @@ fn fault_spans(events: &[Event]) -> Vec<FaultSpan<'_>> {
             });
             continue;
         }
+        // An imported fault can stop several times. The last time counts, as in the table of faults.
+        let is_open = |span: &FaultSpan<'_>| span.stop_ns.is_none() || event.kind == FaultKind::Recorded;
         let Some(index) = spans
             .iter()
-            .rposition(|span| span.start.step == event.step && span.stop_ns.is_none())
+            .rposition(|span| span.start.step == event.step && is_open(span))
         else {
             continue;
         };

@@ -3,6 +3,9 @@
 //! Jepsen's nemesis reports everything twice with `:info`: when it is told to act, and when it has acted. A fault lasts
 //! until something ends it: `:stop` ends `:start`, `:stop-partition` ends `:start-partition`, `:start` ends `:kill`,
 //! `:resume` ends `:pause`, and so on. A fault that nothing can end is over as soon as it is applied.
+//!
+//! Other tools write one row for each action. So the first row of an action does all that it can, and a second one only
+//! adds the result and the time at which the action was complete.
 
 use super::{Row, abbreviate};
 use crate::event::{Ending, Event, NemesisAction, NemesisEvent};
@@ -27,7 +30,7 @@ const ENDS: [(&str, &[&str]); 9] = [
 pub(super) struct NemesisState {
     /// Number of faults so far.
     steps: u32,
-    /// Active faults, with their names.
+    /// The faults that a later action may end, with their names.
     lasting: Vec<(u32, String)>,
     /// The action that the nemesis was told to take, until it reports the result.
     pending: Option<PendingAction>,
@@ -40,6 +43,29 @@ struct PendingAction {
     /// The faults that it begins or ends, with their names.
     steps: Vec<(u32, String)>,
     is_end: bool,
+    /// Its first row, which is also its result if no second one follows.
+    result: ActionResult,
+}
+
+/// What a row says about the effect of an action.
+#[derive(Debug)]
+struct ActionResult {
+    action: NemesisAction,
+    nodes: Vec<NodeId>,
+    detail: String,
+}
+
+impl ActionResult {
+    fn of(row: &Row) -> Self {
+        Self {
+            action: match row.error.is_none() && row.ending != Some(Ending::Fail) {
+                true => NemesisAction::Effective,
+                false => NemesisAction::Error,
+            },
+            nodes: listed_nodes(row),
+            detail: row.error.clone().unwrap_or_else(|| abbreviate(&row.value)),
+        }
+    }
 }
 
 impl NemesisState {
@@ -58,61 +84,49 @@ impl NemesisState {
                 detail: detail.to_owned(),
             }));
         };
-        let name = row.function.clone();
-        let name = name.as_str();
-        let said = match &row.error {
-            Some(error) => error.clone(),
-            None => abbreviate(&row.value),
-        };
-        match self.pending.take().filter(|pending| pending.name == name) {
-            None => {
-                let ended: Vec<(u32, String)> = self
-                    .lasting
-                    .extract_if(.., |(_, begun)| ends_fault(name, begun))
-                    .collect();
-                for (step, name) in &ended {
-                    add(*step, name, NemesisAction::Stop, Vec::new(), &said);
+        let result = ActionResult::of(&row);
+        let name = row.function;
+
+        if let Some(pending) = self.pending.take() {
+            let is_second_row = pending.name == name;
+            let outcome = if is_second_row { &result } else { &pending.result };
+            let has_failed = !pending.is_end && outcome.action == NemesisAction::Error;
+            for (step, begun) in &pending.steps {
+                if !pending.is_end {
+                    add(*step, begun, outcome.action, outcome.nodes.clone(), &outcome.detail);
                 }
-                let is_end = !ended.is_empty() || is_healing_action(name);
-                let steps = match is_end {
-                    true => ended,
-                    false => {
-                        add(self.steps, name, NemesisAction::Start, Vec::new(), &said);
-                        self.steps += 1;
-                        vec![(self.steps - 1, name.to_owned())]
-                    }
-                };
-                self.pending = Some(PendingAction {
-                    name: row.function,
-                    steps,
-                    is_end,
-                });
-            }
-            // Healing takes time, too: the fault lasts until it is done.
-            Some(PendingAction {
-                steps, is_end: true, ..
-            }) => {
-                for (step, name) in &steps {
-                    add(*step, name, NemesisAction::Stop, Vec::new(), &said);
+                if has_failed {
+                    self.lasting.retain(|(other, _)| other != step);
+                } else if is_second_row && (pending.is_end || !can_be_ended(begun)) {
+                    // Healing takes time, too: the fault lasts until it is done.
+                    add(*step, begun, NemesisAction::Stop, Vec::new(), &outcome.detail);
                 }
             }
-            Some(PendingAction { steps, .. }) => {
-                let is_done = row.error.is_none() && row.ending != Some(Ending::Fail);
-                let action = if is_done {
-                    NemesisAction::Effective
-                } else {
-                    NemesisAction::Error
-                };
-                for (step, name) in steps {
-                    add(step, &name, action, listed_nodes(&row), &said);
-                    if is_done && can_be_ended(&name) {
-                        self.lasting.push((step, name));
-                    } else if is_done {
-                        add(step, &name, NemesisAction::Stop, Vec::new(), &said);
-                    }
-                }
+            if is_second_row {
+                return events;
             }
         }
+
+        let mut steps = Vec::from_iter(self.lasting.extract_if(.., |(_, begun)| ends_fault(&name, begun)));
+        let is_end = !steps.is_empty() || is_healing_action(&name);
+        if !is_end {
+            add(self.steps, &name, NemesisAction::Start, Vec::new(), &result.detail);
+            steps.push((self.steps, name.clone()));
+            self.steps += 1;
+
+            // An action such as `stop-netem` may still extend the last `netem`.
+            self.lasting.retain(|(_, begun)| *begun != name || can_be_ended(begun));
+            self.lasting.extend_from_slice(&steps);
+        }
+        for (step, begun) in steps.iter().filter(|_| is_end || !can_be_ended(&name)) {
+            add(*step, begun, NemesisAction::Stop, Vec::new(), &result.detail);
+        }
+        self.pending = Some(PendingAction {
+            name,
+            steps,
+            is_end,
+            result,
+        });
         events
     }
 }
@@ -148,7 +162,7 @@ fn can_be_ended(name: &str) -> bool {
         .any(|begin| name.starts_with(begin))
 }
 
-/// Returns the nodes that a value lists, or that are the keys of a map of actions.
+/// Returns the nodes that a value names, or that are the keys of a map of actions.
 fn listed_nodes(row: &Row) -> Vec<NodeId> {
     use super::super::edn::Edn;
     let named = |name: &Edn| match name {
@@ -156,6 +170,7 @@ fn listed_nodes(row: &Row) -> Vec<NodeId> {
         _ => None,
     };
     let found: Option<Vec<NodeId>> = match &row.value {
+        Edn::Text(_) => named(&row.value).map(|node| vec![node]),
         Edn::List(names) | Edn::Set(names) => names.iter().map(named).collect(),
         Edn::Map(pairs) => {
             let is_cut = pairs
