@@ -37,7 +37,7 @@ pub struct Cycle {
 pub struct CycleTransaction {
     /// Index into the finding's `operations`.
     pub operation: usize,
-    /// The label of each step, with true if the step is an end of an edge.
+    /// The label of each step, with true if the step explains an edge.
     pub steps: Vec<(String, bool)>,
     /// The edge to the next transaction.
     pub edge: Dependency,
@@ -56,6 +56,20 @@ pub struct Dependency {
     pub key: Option<String>,
     /// The observations that prove the edge, as the end of a sentence.
     pub evidence: Text,
+    /// The steps that the evidence names besides the two that the kind and the key imply.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cited: Vec<CitedStep>,
+}
+
+/// A read or a write of a key by one of the two transactions of an edge.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CitedStep {
+    /// True if it belongs to the later transaction.
+    pub is_later: bool,
+    /// True for a read.
+    pub is_read: bool,
+    /// The key.
+    pub key: String,
 }
 
 crate::named_enum! {
@@ -79,13 +93,21 @@ crate::named_enum! {
 }
 
 impl Dependency {
-    /// Returns true if a step of the transaction between two edges is an end of one of them. `is_on` says whether the
+    /// Returns true if a step of the transaction between two edges explains one of them. `is_on` says whether the
     /// step concerns a key.
     pub fn is_formed_by([incoming, outgoing]: [&Self; 2], is_read: bool, is_on: impl Fn(&str) -> bool) -> bool {
-        [(outgoing, 0), (incoming, 1)].into_iter().any(|(edge, end)| {
-            // For each end of an edge, the details say whether it is a read.
-            edge.kind.details().is_some_and(|reads| reads[end] == is_read) && edge.key.as_deref().is_some_and(&is_on)
-        })
+        [(outgoing, false), (incoming, true)]
+            .into_iter()
+            .any(|(edge, is_later)| {
+                // For each end of an edge, the details say whether it is a read.
+                let has_kind = edge
+                    .kind
+                    .details()
+                    .is_some_and(|reads| reads[usize::from(is_later)] == is_read);
+                let is_cited =
+                    |step: &CitedStep| step.is_later == is_later && step.is_read == is_read && is_on(&step.key);
+                has_kind && edge.key.as_deref().is_some_and(&is_on) || edge.cited.iter().any(is_cited)
+            })
     }
 
     /// Returns the kind with the key: `write-read on k3`.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
 pub use self::evidence::{
-    Cycle, CycleTransaction, Dependency, DependencyKind, Evidence, Excerpt, Heading, WatchViolation,
+    CitedStep, Cycle, CycleTransaction, Dependency, DependencyKind, Evidence, Excerpt, Heading, WatchViolation,
 };
 use crate::event::{Cause, Ending};
 use crate::id::{NodeId, ProcessId, Revision, Seq, Term};

@@ -198,6 +198,7 @@ fn parse_edge(why: &str) -> Option<Dependency> {
         kind: DependencyKind::ALL.into_iter().find(|known| known.name() == kind)?,
         key,
         evidence: evidence.strip_suffix('.')?.into(),
+        cited: Vec::new(),
     })
 }
 
@@ -248,6 +249,7 @@ mod tests {
                 to: 2,
                 kind: DependencyKind::WriteRead,
                 key: key.map(str::to_owned),
+                cited: Vec::new(),
                 evidence: "T2 read x (twice): [1 2]".into(),
             };
             assert_eq!(parse_edge(edge.sentence().as_str()), Some(edge));

@@ -62,7 +62,7 @@ pub(super) fn draw(name: &str, finding: &Finding) -> Option<Figure> {
     }
     Some(Figure {
         html: canvas.inline(y, &words::clip(finding.sentence.as_str(), 1_000)),
-        caption: "An arrow means \"must come before\". The reads and writes in red cause the arrows.".to_owned(),
+        caption: "An arrow means \"must come before\". The reads and writes in red explain the arrows.".to_owned(),
     })
 }
 

@@ -3,6 +3,7 @@
 //! Such an explanation is derived from the operations and not from the graph, so a cycle with an explanation for every
 //! edge is proved a second time.
 
+use tribunal_history::finding::CitedStep;
 use tribunal_history::text::plural;
 use tribunal_history::time::moment;
 use tribunal_history::{Ending, Operation, Text, Value, text};
@@ -25,13 +26,34 @@ pub(super) struct EdgeExplanation {
     pub words: Text,
     /// Index of another transaction among the operations.
     pub shown_by: Option<u32>,
+    /// The steps that it names besides the ends of the edge.
+    pub cited: Vec<CitedStep>,
 }
 
 impl EdgeExplanation {
     fn new(words: Text) -> Self {
-        Self { words, shown_by: None }
+        Self {
+            words,
+            shown_by: None,
+            cited: Vec::new(),
+        }
+    }
+
+    /// Adds steps on a key, each as whether it belongs to the later transaction, and whether it is a read.
+    fn citing(mut self, key: &Value, steps: &[(bool, bool)]) -> Self {
+        self.cited.extend(steps.iter().map(|&(is_later, is_read)| CitedStep {
+            is_later,
+            is_read,
+            key: key.to_string(),
+        }));
+        self
     }
 }
+
+/// Steps for [`EdgeExplanation::citing`].
+const EARLIER_READ: (bool, bool) = (false, true);
+const LATER_READ: (bool, bool) = (true, true);
+const LATER_WRITE: (bool, bool) = (true, false);
 
 /// Maximum number of transactions that saw a value whose clients are searched for an explanation.
 const SESSIONS_MAX: usize = 64;
@@ -188,6 +210,7 @@ impl<'a> EdgeExplainer<'a, '_> {
                         read[after]
                     ),
                     shown_by: Some(index),
+                    cited: Vec::new(),
                 });
             }
         }
@@ -203,6 +226,7 @@ impl<'a> EdgeExplainer<'a, '_> {
                 format_value(&Value::List(longest.to_vec()))
             ),
             shown_by: Some(index),
+            cited: Vec::new(),
         })
     }
 
@@ -219,10 +243,11 @@ impl<'a> EdgeExplainer<'a, '_> {
             })?;
             Some((self.parsed.keys[read_key as usize], read, missed))
         })?;
-        Some(EdgeExplanation::new(text!(
+        let words = text!(
             "{a} read {read_name} as {read}, without the {missed} from {b}, and both wrote {name}, so the later \
              one must have seen the earlier one"
-        )))
+        );
+        Some(EdgeExplanation::new(words).citing(read_name, &[EARLIER_READ, LATER_WRITE]))
     }
 
     /// Explains an edge by a client that saw one value first and then read the other.
@@ -276,6 +301,7 @@ impl<'a> EdgeExplainer<'a, '_> {
                  read {new}"
             ),
             shown_by: Some(second),
+            cited: Vec::new(),
         })
     }
 
@@ -290,9 +316,8 @@ impl<'a> EdgeExplainer<'a, '_> {
         }
         let value = format_value(read);
         if self.external_register_read(to, key) == Some(read) {
-            return Some(EdgeExplanation::new(text!(
-                "{a} read {name} as {value}, which {b} also read and then overwrote with {written}"
-            )));
+            let words = text!("{a} read {name} as {value}, which {b} also read and then overwrote with {written}");
+            return Some(EdgeExplanation::new(words).citing(name, &[LATER_READ]));
         }
         let writer = self.parsed.writer(key, read)?.operation;
         let end = self.operation(writer).completed_ns?;
@@ -303,6 +328,7 @@ impl<'a> EdgeExplainer<'a, '_> {
                 moment(end)
             ),
             shown_by: Some(writer),
+            cited: Vec::new(),
         })
     }
 
@@ -322,6 +348,7 @@ impl<'a> EdgeExplainer<'a, '_> {
                  completed)"
             ),
             shown_by: Some(reader),
+            cited: Vec::new(),
         })
     }
 }

@@ -106,14 +106,14 @@ impl TransactionCheck<'_, '_> {
                 Some(reader) => explainer.explain_by_visibility(*reader, step.key, path.len(), [a, b]),
                 None => explainer.explain_edge(from, to, step.kind, step.key, [a, b]),
             };
-            let words = match reason {
+            let (words, cited) = match reason {
                 Some(reason) => {
                     indexes.extend(reason.shown_by);
-                    reason.words
+                    (reason.words, reason.cited)
                 }
                 None => {
                     is_proved = false;
-                    "this follows from other reads".into()
+                    ("this follows from other reads".into(), Vec::new())
                 }
             };
             let key = self.parsed.keys.get(step.key as usize).map(ToString::to_string);
@@ -123,6 +123,7 @@ impl TransactionCheck<'_, '_> {
                 kind: kind::dependency(step.kind),
                 key,
                 evidence: words,
+                cited,
             });
         }
 
