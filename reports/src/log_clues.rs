@@ -13,7 +13,7 @@ use crate::html::log_text::{Level, ShortLine};
 use crate::html::logs::NEW_LEADER;
 pub use crate::html::logs::node_log;
 use crate::outage::clip_to_one_line;
-use crate::words::{moment, plural};
+use crate::words::{grouped, moment, plural};
 
 const WARNINGS_MAX: usize = 6;
 const KINDS_MAX: usize = 10_000;
@@ -72,14 +72,18 @@ pub fn announces_leader(text: &str) -> bool {
 pub struct Warnings {
     kinds: BTreeMap<String, (LogLine, Level, u64)>,
     first_fault_ns: u64,
+    /// The number of all of them since the first fault, including routine ones.
+    total: u64,
 }
 
 impl Warnings {
     /// Reads the logs of so many nodes.
     pub fn read(dir: &Path, nodes: usize, first_fault_ns: u64) -> Self {
         let mut kinds = BTreeMap::new();
+        let mut total = 0;
         for line in (1..).map(NodeId).take(nodes).flat_map(|node| node_log(dir, node)) {
             let short = ShortLine::parse(&line.text);
+            total += u64::from(short.level != Level::Other && line.time_ns >= first_fault_ns);
             if short.level == Level::Other || kinds.len() == KINDS_MAX || is_routine(&short.text) {
                 continue;
             }
@@ -93,10 +97,14 @@ impl Warnings {
                 *first = shown;
             }
         }
-        Self { kinds, first_fault_ns }
+        Self {
+            kinds,
+            first_fault_ns,
+            total,
+        }
     }
 
-    /// Adds those before a finding that it does not quote yet, errors and rare ones first.
+    /// Adds those before a finding that it does not quote yet, errors and rare ones first, and counts the rest.
     pub fn add_to(&self, finding: &mut Finding) {
         let quoted = finding.full_context();
         let mut lines = Vec::from_iter(self.kinds.values().filter(|(first, ..)| {
@@ -106,6 +114,13 @@ impl Warnings {
         lines.truncate(WARNINGS_MAX);
         lines.sort_by_key(|(first, ..)| first.time_ns);
 
+        let listed: u64 = lines.iter().map(|(.., times)| times).sum();
+        let rest = (listed > 0 && listed < self.total).then(|| {
+            format!(
+                "The logs have {} more since the first fault.",
+                grouped(self.total - listed)
+            )
+        });
         let lines = lines.iter().map(|(first, _, times)| {
             format!(
                 "{}, first on {} at {}: {}",
@@ -115,6 +130,6 @@ impl Warnings {
                 first.text
             )
         });
-        finding.add_excerpt(Heading::Warnings, &Vec::from_iter(lines));
+        finding.add_excerpt(Heading::Warnings, &Vec::from_iter(lines.chain(rest)));
     }
 }

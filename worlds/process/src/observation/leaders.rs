@@ -3,7 +3,8 @@
 //! A status has a leader and a term, and the two need not belong together: etcd (up to 3.5 at least) reports the term
 //! of the last entry that it *applied*, so a new leader reports the term of its predecessor until its first entry is
 //! applied. Raft elects at most one leader in a term. So if a node claims a term that belongs to another node, it leads
-//! a later term that is not visible yet, and a claim is only recorded once it has lasted for a while.
+//! a later term that is not visible yet. Before the first leader, no term belongs to any node, so that claim is only
+//! recorded once it has lasted for a while. Later ones are recorded at once, since reports date an election by its event.
 //!
 //! Not covered: two leaders in one term. The status could not prove them; the nodes' own evidence can.
 
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use tribunal_history::{NodeId, Term};
 
-/// Time that a claim must last: far longer than a healthy leader needs to apply its first entry, and shorter than two
+/// Time that the first claim must last: far longer than a healthy leader needs to apply its first entry, and shorter than two
 /// intervals of the monitor.
 const CLAIM_DURATION_MIN: Duration = Duration::from_millis(60);
 
@@ -55,8 +56,10 @@ impl LeaderTracker {
             _ => now,
         };
         self.claim = Some((current, since));
-        let is_later = self.terms.last_key_value().is_none_or(|(last, _)| current.term > *last);
-        let is_confirmed = is_later && now.duration_since(since) >= CLAIM_DURATION_MIN;
+        let is_confirmed = match self.terms.last_key_value() {
+            Some((last, _)) => current.term > *last,
+            None => now.duration_since(since) >= CLAIM_DURATION_MIN,
+        };
         if is_confirmed {
             self.terms.insert(current.term, current.node);
         }
@@ -111,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn transient_leader_claim_is_not_recorded() {
+    fn only_first_leader_claim_has_to_last() {
         let mut leaders = LeaderTracker::default();
         let began = Instant::now();
         for (after_ms, claims, noted) in [
@@ -119,6 +122,7 @@ mod tests {
             (59, claim(1, 2), None),
             (118, claim(1, 2), None),
             (119, claim(1, 2), Some(claim(1, 2))),
+            (120, claim(2, 3), Some(claim(2, 3))),
         ] {
             let now = began + Duration::from_millis(after_ms);
             assert_eq!(leaders.observe([claims], now), noted, "after {after_ms} ms");

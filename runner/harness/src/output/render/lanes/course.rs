@@ -1,6 +1,7 @@
 //! Everything that happened to the nodes of a run, in one order, and the cluster at any point of it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use itertools::Itertools as _;
 use tribunal_history::fault::FaultRole;
@@ -44,6 +45,8 @@ pub(super) struct ClusterCourse<'a> {
     /// The changes of each node, in order of time.
     processes: BTreeMap<NodeId, Vec<(u64, ProcessState)>>,
     statuses: BTreeMap<NodeId, Vec<&'a StatusSample>>,
+    /// The periods from an election until its leader's first status as such.
+    unsampled_leads: Vec<(NodeId, Range<u64>)>,
     pub steps: Vec<Step>,
     /// The steps that a correct store can show too, but that often explain a violation.
     pub oddities: Vec<Step>,
@@ -77,6 +80,7 @@ impl<'a> ClusterCourse<'a> {
             leaders: records.leaders,
             processes: BTreeMap::new(),
             statuses: BTreeMap::new(),
+            unsampled_leads: Vec::new(),
             steps: Vec::new(),
             oddities: Vec::new(),
             nodes,
@@ -84,14 +88,13 @@ impl<'a> ClusterCourse<'a> {
         course.add_faults(records.faults);
         changes.for_each(|change| course.add_process_change(change, records));
         records.samples.iter().for_each(|sample| course.add_sample(sample));
-        if !records.samples.iter().any(|sample| sample.status.leads(sample.node)) {
-            course.add_leaders_without_status();
-        }
+        course.add_elections();
         course.steps.sort_by_key(|step| step.time_ns);
         course
     }
 
-    /// Returns a node at a time. Its status is the last one of the process that ran then.
+    /// Returns a node at a time. Its status is the last one of the process that ran then, but a leader leads from its
+    /// election on.
     pub(crate) fn node_at(&self, node: NodeId, time_ns: u64) -> LaneNode {
         let mut view = LaneNode::new(node);
         view.reaches = self.links_at(time_ns).reached_by(node, &self.nodes);
@@ -104,7 +107,10 @@ impl<'a> ClusterCourse<'a> {
 
         let ended = before.iter().rfind(|(_, state)| *state == ProcessState::Down);
         let samples = self.statuses.get(&node).map_or(&[][..], Vec::as_slice);
-        let sample = samples[..samples.partition_point(|sample| sample.time_ns <= time_ns)].last();
+        let mut leads = self.unsampled_leads.iter();
+        let lead = leads.find(|(leader, period_ns)| *leader == node && period_ns.contains(&time_ns));
+        let sampled_ns = lead.map_or(time_ns, |(_, period_ns)| period_ns.end);
+        let sample = samples[..samples.partition_point(|sample| sample.time_ns <= sampled_ns)].last();
         match sample {
             Some(sample) if ended.is_none_or(|(ns, _)| *ns < sample.time_ns) => view.status = sample.status.clone(),
             None if self.statuses.is_empty() => {
@@ -271,16 +277,31 @@ impl<'a> ClusterCourse<'a> {
         }
     }
 
-    fn add_leaders_without_status(&mut self) {
-        let steps = self.leaders.iter().map(|span| {
-            Step::on(
-                span.node,
-                span.start_ns,
-                StepKind::Leader,
-                format!("{} became leader", span.node),
-            )
-        });
-        self.steps.extend(steps);
+    /// Gives each election the time that the history has for it, which all other parts of a report show. A status only adds
+    /// the details. A claim that the history lacks, such as that of a second leader in one term, keeps its own time.
+    fn add_elections(&mut self) {
+        let mut claims = self
+            .steps
+            .extract_if(.., |step| step.kind == StepKind::Leader)
+            .collect_vec();
+        let mut previous_ns = 0;
+        for span in self.leaders {
+            let node = span.node;
+            let period_ns = std::mem::replace(&mut previous_ns, span.start_ns)..=span.end_ns;
+            let own = claims
+                .iter()
+                .positions(|claim| claim.actors == [node] && period_ns.contains(&claim.time_ns));
+            let nearest = own.min_by_key(|index| claims[*index].time_ns.abs_diff(span.start_ns));
+            let text = match nearest.map(|index| claims.remove(index)) {
+                Some(claim) => {
+                    self.unsampled_leads.push((node, span.start_ns..claim.time_ns));
+                    claim.text
+                }
+                None => format!("{node} became leader"),
+            };
+            self.steps.push(Step::on(node, span.start_ns, StepKind::Leader, text));
+        }
+        self.steps.append(&mut claims);
     }
 }
 

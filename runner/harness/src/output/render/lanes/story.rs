@@ -24,14 +24,6 @@ const ODDITY_LEAD_NS: u64 = 1_000_000_000;
 pub(super) fn tell(course: &ClusterCourse<'_>, subject: &Subject<'_>) -> Vec<String> {
     let period_ns = subject.start_ns()..=*subject.period_ns().end();
     let mut sentences = Vec::new();
-    if let Some(write) = subject.origin {
-        let spread = describe_spread(course, write).map(|text| (write.invoked_ns, text));
-        sentences.extend(
-            [(write.invoked_ns, describe_request(course, write))]
-                .into_iter()
-                .chain(spread),
-        );
-    }
     sentences.extend(subject.last_sighting.map(|read| {
         let time_ns = answered_ns(read);
         let server = describe_node(course, read.node, time_ns);
@@ -49,10 +41,6 @@ pub(super) fn tell(course: &ClusterCourse<'_>, subject: &Subject<'_>) -> Vec<Str
         .take(ODDITIES_MAX);
     sentences.extend(oddities.map(|step| (step.time_ns, format!("At {}, {}.", moment(step.time_ns), step.text))));
 
-    if let Some(culprit) = subject.culprit {
-        sentences.push((culprit.invoked_ns, describe_request(course, culprit)));
-        sentences.extend(describe_leader(course, subject, culprit).map(|text| (culprit.invoked_ns, text)));
-    }
     if let Some(conflict) = subject.divergence {
         sentences.extend(conflict.last_agreement.as_ref().map(|agreed| {
             let index = agreed.status.applied.unwrap_or_default();
@@ -70,26 +58,51 @@ pub(super) fn tell(course: &ClusterCourse<'_>, subject: &Subject<'_>) -> Vec<Str
         sentences.push((conflict.second.time_ns, text));
     }
 
+    let operations = subject.origin.into_iter().chain(subject.culprit);
+    let times_ns = operations.clone().flat_map(|one| [one.invoked_ns, ended_ns(one)]);
+    let times_ns = times_ns
+        .chain(sentences.iter().map(|(time_ns, _)| *time_ns))
+        .collect_vec();
+    let requests = operations.flat_map(|one| describe_request(course, one, &times_ns));
+    let spread = subject
+        .origin
+        .and_then(|write| Some((write.invoked_ns, describe_spread(course, write)?)));
+    // The conclusion rests on the response, and on the elections before it.
+    let conclusion = subject
+        .culprit
+        .and_then(|culprit| Some((ended_ns(culprit), describe_leader(course, subject, culprit)?)));
+
+    let mut sentences = requests.chain(spread).chain(sentences).chain(conclusion).collect_vec();
     sentences.sort_by_key(|(time_ns, _)| *time_ns);
     sentences.into_iter().map(|(_, text)| text).collect()
 }
 
-fn describe_request(course: &ClusterCourse<'_>, operation: &DrawnOperation) -> String {
-    let end = operation
-        .completed_ns
-        .map(|ns| format!(" at {}", moment(ns)))
-        .unwrap_or_default();
+fn ended_ns(operation: &DrawnOperation) -> u64 {
+    operation.completed_ns.unwrap_or(operation.invoked_ns)
+}
+
+/// Describes an operation. Its response gets a sentence of its own if one of the story's `times_ns` comes between.
+fn describe_request(course: &ClusterCourse<'_>, operation: &DrawnOperation, times_ns: &[u64]) -> Vec<(u64, String)> {
+    let DrawnOperation {
+        invoked_ns, ref label, ..
+    } = *operation;
+    let server = describe_node(course, operation.node, invoked_ns);
+    let request = format!("The operation {label} was sent to {server} at {}", moment(invoked_ns));
     let outcome = match operation.ending {
-        Ending::Ok => format!("succeeded{end}"),
-        Ending::Fail => format!("failed{end}"),
-        Ending::Info => "got no definite response".to_owned(),
+        Ending::Ok => "succeeded",
+        Ending::Fail => "failed",
+        Ending::Info => return vec![(invoked_ns, format!("{request}, and got no definite response."))],
     };
-    let server = describe_node(course, operation.node, operation.invoked_ns);
-    format!(
-        "The operation {} was sent to {server} at {}, and {outcome}.",
-        operation.label,
-        moment(operation.invoked_ns)
-    )
+
+    let end_ns = ended_ns(operation);
+    let end = moment(end_ns);
+    match times_ns.iter().any(|ns| invoked_ns < *ns && *ns < end_ns) {
+        true => vec![
+            (invoked_ns, format!("{request}.")),
+            (end_ns, format!("At {end}, {label} {outcome}.")),
+        ],
+        false => vec![(invoked_ns, format!("{request}, and {outcome} at {end}."))],
+    }
 }
 
 /// Returns a node's name, with its last status and whether it was cut off.
@@ -109,8 +122,12 @@ fn describe_spread(course: &ClusterCourse<'_>, write: &DrawnOperation) -> Option
     if could_not.is_empty() {
         let (_, hardly) = spread(course, write, 0)?;
         return Some(match hardly.is_empty() {
-            true => "Until then, it could have reached every node.".to_owned(),
-            false => format!("Until about then, it could not reach {}.", listed(hardly)),
+            true => "While it was in progress, it could have reached every node.".to_owned(),
+            false => format!(
+                "While it was in progress, it probably could not reach {}, but a fault began or ended within {} ms of it.",
+                listed(hardly),
+                SWITCH_NS / 1_000_000
+            ),
         });
     }
 
@@ -123,7 +140,7 @@ fn describe_spread(course: &ClusterCourse<'_>, write: &DrawnOperation) -> Option
         format!("{node} {reason}")
     });
     Some(format!(
-        "Until then, only {} could have it: {}.",
+        "While it was in progress, it could reach only {}: {}.",
         listed(could),
         listed(reasons)
     ))
@@ -206,7 +223,7 @@ fn describe_logs_before(course: &ClusterCourse<'_>, leader: &LaneNode, elected_n
 fn describe_leader(course: &ClusterCourse<'_>, subject: &Subject<'_>, culprit: &DrawnOperation) -> Option<String> {
     let write = subject.origin?;
     let server = course.node_at(culprit.node, culprit.invoked_ns);
-    let span = course.leader_at(culprit.completed_ns.unwrap_or(culprit.invoked_ns))?;
+    let span = course.leader_at(ended_ns(culprit))?;
     let leader = span.node;
 
     if leader != server.node && server.status.leads(server.node) && span.start_ns < culprit.invoked_ns {
@@ -216,7 +233,7 @@ fn describe_leader(course: &ClusterCourse<'_>, subject: &Subject<'_>, culprit: &
             server.node
         ));
     }
-    let is_new = span.start_ns > write.completed_ns.unwrap_or(write.invoked_ns);
+    let is_new = span.start_ns > ended_ns(write);
     let has_served = leader == server.node || server.reaches.contains(&leader);
     if subject.finding.class != AnomalyClass::LostWrite || !is_new || !has_served {
         return None;

@@ -32,6 +32,10 @@ fn isolation(number: u32, node: u16, start_ms: u64, stop_ms: u64) -> FaultSummar
 
 /// n1 acknowledges writes to two keys while n2 is cut off. Then n2 leads, and both are missing.
 fn lost_writes(statuses: &StatusLog) -> crate::output::RenderedTest {
+    lost_writes_with_election(2_500, statuses)
+}
+
+fn lost_writes_with_election(election_ms: u64, statuses: &StatusLog) -> crate::output::RenderedTest {
     let mut events = Vec::new();
     let leader = |ms, node, term| {
         Event::Leader(LeaderEvent {
@@ -41,7 +45,7 @@ fn lost_writes(statuses: &StatusLog) -> crate::output::RenderedTest {
             term: Term(term),
         })
     };
-    events.extend([leader(100, 1, 1), leader(2_500, 2, 2)]);
+    events.extend([leader(100, 1, 1), leader(election_ms, 2, 2)]);
     for (process, (ms, node, function, input)) in (0..).zip([
         (1_500, 1, "write", r#"{"key":"a","value":1}"#),
         (1_600, 1, "write", r#"{"key":"b","value":2}"#),
@@ -115,7 +119,7 @@ fn violations_from_one_move_are_one_finding_with_their_story() {
         [
             "What happened",
             "The operation write a was sent to n1 (leader) at 1.500 s, and succeeded at 1.505 s.",
-            "Until then, only n1 and n3 could have it: n2 was out of reach.",
+            "While it was in progress, it could reach only n1 and n3: n2 was out of reach.",
             "At 2.500 s, n2 became leader, connected to n3.",
             "The operation read a was sent to n2 (leader) at 3.000 s, and succeeded at 3.005 s.",
             "So n2 is the first leader that was seen to lack the write, which had not reached it by the response.",
@@ -155,6 +159,36 @@ fn divergence_after_the_write_is_part_of_its_story() {
         .iter()
         .map(|node| (node.status.leads(node.node), node.reaches.len()));
     assert_eq!(leaders.collect_vec(), [(true, 0), (true, 1), (false, 1)]);
+}
+
+#[test]
+fn election_has_the_time_of_the_history_whenever_its_status_was_sampled() {
+    for sampled_ms in [2_400, 2_600] {
+        let mut statuses = StatusLog::default();
+        statuses.add(sample(sampled_ms * MS, 2, "leader 2 7 y"));
+
+        let rendered = lost_writes(&statuses);
+        let steps = &rendered.lanes[0].as_ref().expect("lanes").steps;
+        let elections = steps.iter().filter(|step| step.text.starts_with("n2 became leader"));
+        let elections = elections.map(|step| (step.time_ns, step.nodes[1].status.term));
+        assert_eq!(elections.collect_vec(), [(2_500 * MS, Some(2))]);
+        assert_eq!(rendered.report.leaders[1].start_ns, 2_500 * MS);
+    }
+}
+
+#[test]
+fn response_and_conclusion_follow_an_election_during_the_request() {
+    let rendered = lost_writes_with_election(3_002, &StatusLog::default());
+    let context = rendered.report.findings[0].full_context();
+    assert_eq!(
+        context.trim().lines().skip(3).take(4).collect_vec(),
+        [
+            "The operation read a was sent to n2 at 3.000 s.",
+            "At 3.002 s, n2 became leader, connected to n3.",
+            "At 3.005 s, read a succeeded.",
+            "So n2 is the first leader that was seen to lack the write, which had not reached it by the response.",
+        ]
+    );
 }
 
 #[test]
