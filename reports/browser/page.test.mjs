@@ -3,14 +3,14 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, mkdtempSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import { after, afterEach, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { launch, layoutProblems, lowContrast, open, settle } from "./browser.mjs";
-import { cycle, history, logs, makeRun, reportOf } from "./runs.mjs";
+import { checkRows, cycle, demoReport, history, logs, lossySet, makeRun, reportOf } from "./runs.mjs";
 
 const scratch = mkdtempSync(join(tmpdir(), "report-page-"));
 const browser = await launch();
@@ -18,6 +18,10 @@ const failing = makeRun(scratch, history(), logs());
 // As released versions wrote it: a log, and no stamps.
 const passing = makeRun(scratch, history({ fails: false }), { "nodes/n1/log": "started\n" });
 const counterexample = reportOf(scratch, "explore", ["explore", "check", "--defect", "vote-not-synced"]);
+const set = checkRows(scratch, "lossy-set.jsonl", lossySet());
+// It runs during the first tests. The last ones await it, and report its error.
+const demo = demoReport(scratch);
+const demoEnded = demo.catch(() => {});
 const pages = [];
 
 async function visit(file, options) {
@@ -35,7 +39,7 @@ afterEach(async () => {
 });
 
 after(async () => {
-  await browser.close();
+  await Promise.all([browser.close(), demoEnded]);
   rmSync(scratch, { recursive: true });
 });
 
@@ -77,6 +81,17 @@ async function details(page) {
 async function rows(page) {
   await settle(page);
   return page.locator("#list .entry").allTextContents();
+}
+
+/** Defines a test of a page on a desktop and on a phone. */
+function testAtBothWidths(name, file, check, fragment = "") {
+  test(name, async () => {
+    for (const width of [1280, 390]) await check(await visit(await file(), { width, fragment }), width);
+  });
+}
+
+async function unfoldFindings(page) {
+  await page.locator("details[id^=finding-]").evaluateAll((all) => all.map((one) => one.toggleAttribute("open", true)));
 }
 
 function assertClose(actual, expected) {
@@ -182,12 +197,9 @@ test("searches find log lines and operations, also outside the range", async () 
   assert.deepEqual(await rows(page), ["9.000 sn3ERROR compaction failed"]);
   await page.click("[data-action=operations]");
   await page.fill("[name=find]", "= 816");
-  // The operations of the finding pass every filter.
-  assert.deepEqual(
-    (await rows(page)).filter((row) => !row.includes("k1")),
-    ["8.160 sn1client 6  write k0 = 816"],
-  );
-  assert.equal(await page.locator("#list .guilty").count(), 1);
+  assert.deepEqual(await rows(page), ["8.160 sn1client 6  write k0 = 816"]);
+  // The chart marks the finding whatever the filter is.
+  assert.equal(await page.locator("#clients .marked.guilty").count(), 1);
 });
 
 test("a log search matches all words, and can be limited to a level", async () => {
@@ -361,3 +373,215 @@ test("the explorer has its controls on the first screen", async (context) => {
   }
   await page.close();
 });
+
+testAtBothWidths(
+  "a filter finds as many operations as the header counts",
+  () => set,
+  async (page) => {
+    assert.match(await page.textContent(".facts"), /2,701 succeeded · 300 failed/);
+    const counts = { failed: "300", succeeded: "2,701", zzzz: "0", "client 1": "250", "client 0 failed": "50" };
+    for (const [filter, count] of Object.entries(counts)) {
+      await page.fill("[name=find]", filter);
+      await settle(page);
+      assert.equal(await page.textContent("[data-action=operations]"), `${count} operations`, filter);
+    }
+  },
+  "#from=0&to=15",
+);
+
+testAtBothWidths(
+  "a fault with one row for its start and one for its stop ends",
+  () => set,
+  async (page) => {
+    assert.match(await page.innerText("p.context"), /^Earlier fault: start-cut n1 \(3\.000 s to 5\.000 s\)/);
+    assert.match(await page.innerText("#faults tr + tr"), /3\.000 s\s+5\.000 s/);
+  },
+);
+
+testAtBothWidths(
+  "the picture of a set shows the shares of lost and kept adds, and the fault",
+  () => set,
+  async (page) => {
+    const figure = page.locator(".f-figure").first();
+    assert.match(await figure.innerText(), /Blue: 1,200 returned .* Red: 1,500 missing/);
+    assert.equal(await figure.locator("svg:visible .band").count(), 1);
+    await figure.scrollIntoViewIfNeeded();
+    // Counts the points at which each color is on top.
+    const [red, blue] = await figure.locator("svg:visible").evaluate((svg) => {
+      const { left, top, width, height } = svg.querySelector(".f-tick:not(.wrong, .other)").getBoundingClientRect();
+      const counts = [0, 0];
+      for (let x = left; x < left + width; x += 7.3) {
+        for (let y = top - 8; y < top + height + 16; y += 1) {
+          const tick = document.elementsFromPoint(x, y).find((one) => one.matches(".f-tick"));
+          if (tick) counts[tick.matches(".wrong") ? 0 : 1]++;
+        }
+      }
+      return counts;
+    });
+    assert.ok(Math.abs(red / (red + blue) - 1500 / 2700) < 0.08, `${red} red and ${blue} blue`);
+  },
+);
+
+testAtBothWidths(
+  "the steps that explain an arrow are red",
+  () => {
+    const steps = [
+      (read) => [
+        ["r", "p", read],
+        ["append", "q", 1],
+        ["append", "x", 2],
+      ],
+      (read) => [
+        ["r", "q", read],
+        ["append", "q", 3],
+        ["append", "p", 4],
+      ],
+    ];
+    const rows = (type, read) => steps.map((of, process) => ({ process, type, f: "txn", value: of(read) }));
+    return checkRows(scratch, "skew.jsonl", [...rows("invoke", null), ...rows("ok", [])], "--consistency=serializable");
+  },
+  async (page) => {
+    assert.match(await page.innerText(".f-edges"), /T1 read p as \[\], without the 4 from T2, and both wrote q/);
+    assert.deepEqual(await page.locator(".f-step:not(.wrong)").allTextContents(), ["append x 2"]);
+    assert.equal(await page.locator(".f-step.wrong:visible").count(), 5);
+  },
+);
+
+test("a moved report has no link to a list", async () => {
+  const moved = join(scratch, "moved/check", basename(dirname(passing)));
+  cpSync(dirname(passing), moved, { recursive: true });
+  assert.ok(await (await visit(join(moved, "report.html"))).locator("#up").isHidden());
+  assert.ok(await (await visit(join(dirname(passing), "../latest/report.html"))).locator("#up").isVisible());
+});
+
+test("keys and links reach log lines, commands and the finding that is open", async () => {
+  const page = await visit(failing, { fragment: "#finding-2" });
+  await page.click("[data-action=finding]");
+  assert.equal((await details(page)).Summary, "read k2 → 794");
+  await page.locator("#list").press("ArrowDown");
+  const first = await details(page);
+  await page.keyboard.press("ArrowDown");
+  const second = await details(page);
+  assert.ok(first.Line && second.Line && second.Time >= first.Time, `${first.Time} and ${second.Time}`);
+  assert.equal(await page.locator(".command:not([tabindex='0'])").count(), 0);
+});
+
+test("the list of runs names a checked file, keeps its search, and says when it is empty", async () => {
+  const page = await visit(join(dirname(set), "../../index.html"));
+  assert.equal(await page.innerText("a.row strong"), "check lossy-set.jsonl");
+  await page.getByText("Passed").click();
+  assert.ok(await page.getByText("No runs match").isVisible());
+  await page.getByLabel("Search runs").fill("nothing");
+  const again = await visit(join(dirname(set), "../../index.html"), { fragment: new URL(page.url()).hash });
+  assert.equal(await again.getByLabel("Search runs").inputValue(), "nothing");
+  assert.ok(await again.getByText("No runs match").isVisible());
+});
+
+test("a campaign says whether a symptom is new, and links to its own finding", async () => {
+  const file = join(scratch, "nightly.toml");
+  const settings = { world: "simulation", defect: "ack-before-quorum", nemesis: "isolate", "time-limit": "8s" };
+  const lines = Object.entries(settings).map(([key, value]) => `${key} = "${value}"`);
+  writeFileSync(file, ["[[runs]]", "seeds = 1", ...lines].join("\n"));
+  const page = await visit(join(dirname(reportOf(scratch, "nightly", ["campaign", file])), "index.html"));
+  await page.getByText("All runs").waitFor();
+  assert.doesNotMatch(await page.innerText("main"), /`/);
+
+  const symptom = page.locator("section", { hasText: "Another symptom" }).locator(".failure").first();
+  assert.match(await symptom.locator(".footnote").first().innerText(), / · new$/);
+  const link = new URL(await symptom.locator("a.row").evaluate((row) => row.href));
+  const report = await visit(fileURLToPath(link), { fragment: link.hash });
+  const sentence = await report.locator("details:target .sentence").innerText();
+  assert.equal(sentence, await symptom.locator(".sentence").innerText());
+  assert.ok(await report.getByRole("link", { name: "Campaign" }).isVisible());
+});
+
+testAtBothWidths(
+  "an election has one time in the texts, the lanes and the timeline",
+  () => demo,
+  async (page) => {
+    await unfoldFindings(page);
+    const texts = await page.locator("p.context, .f-story li, .f-leader-step").allTextContents();
+    const patterns = [
+      /(?<time>[\d.]+) s(?:, |.*?)(?<node>n\d) became leader in term (?<term>\d+)/g,
+      /(?<node>n\d) \(term (?<term>\d+)\) (?:at|since) (?<time>[\d.]+) s/g,
+    ];
+    const claims = texts.flatMap((text) => patterns.flatMap((pattern) => [...text.matchAll(pattern)]));
+    const elections = Map.groupBy(claims, ({ groups }) => `${groups.node}, term ${groups.term}`);
+    const repeated = [...elections].filter(([, said]) => said.length > 2);
+    assert.ok(repeated.length > 0);
+    for (const [leader, said] of repeated) {
+      const times = [...new Set(said.map(({ groups }) => groups.time))];
+      assert.equal(times.length, 1, `${leader}: ${times}`);
+    }
+
+    const [leader, [{ groups }]] = repeated.at(-1);
+    await page.goto(`${page.url().split("#")[0]}#from=${Number(groups.time) + 0.002}&to=${Number(groups.time) + 0.01}`);
+    await settle(page);
+    await page.locator("#cluster .leads").last().scrollIntoViewIfNeeded();
+    // A scroll hides the tooltip.
+    await page.evaluate(() => new Promise((done) => requestAnimationFrame(() => setTimeout(done))));
+    const { x, y, width, height } = await page.locator("#cluster .leads").last().boundingBox();
+    await page.mouse.move(x + width / 2, y + height / 2);
+    const [, shown, from] = (await page.textContent("#tooltip")).match(/^Leader: (.*), from ([\d.]+) s/);
+    assert.deepEqual([shown, from], [leader, groups.time]);
+  },
+);
+
+testAtBothWidths(
+  "each step of a finding is a whole sentence on the screen",
+  () => demo,
+  async (page, width) => {
+    await unfoldFindings(page);
+    const problems = await page.locator(".f-lanes").evaluateAll((all, width) => {
+      const cut = [];
+      for (const frame of all.flatMap((lanes) => [...lanes.querySelectorAll(".f-frame")])) frame.hidden = false;
+      for (const text of all.flatMap((lanes) => [...lanes.querySelectorAll(".f-frame p, .f-text")])) {
+        const isCut = text.scrollWidth > text.clientWidth + 1 || text.getBoundingClientRect().right > width;
+        if (isCut || /logged\.$/.test(text.textContent)) cut.push(text.textContent);
+      }
+      return cut;
+    }, width);
+    assert.deepEqual(problems, []);
+    assert.ok((await page.locator(".f-frame p", { hasText: /n\d logged “.+”/ }).count()) > 0);
+  },
+);
+
+testAtBothWidths(
+  "the story is in order of time, and counts all warnings",
+  () => demo,
+  async (page) => {
+    await unfoldFindings(page);
+    const stories = await page.locator(".f-story").all();
+    assert.ok(stories.length > 0);
+    for (const story of stories) {
+      const text = await story.innerText();
+      // The cut lasted longer than the write.
+      assert.doesNotMatch(text, /Until/);
+      const events = text.matchAll(/(?:^At|^The operation .*? at|, and \w+ at) ([\d.]+) s/gm);
+      const times = Array.from(events, ([, time]) => Number(time));
+      assert.deepEqual(
+        times,
+        times.toSorted((one, other) => one - other),
+        text,
+      );
+      assert.doesNotMatch(text, /^So (n\d) is the first leader.*\1 became leader/ms);
+    }
+
+    const dir = dirname(await demo);
+    const firstFault = JSON.parse(readFileSync(join(dir, "report.json"), "utf8")).faults[0].start_ns / 1e9;
+    const lines = ["n1", "n2", "n3"].flatMap((node) =>
+      readFileSync(join(dir, "nodes", node, "log.stamped"), "utf8").split("\n"),
+    );
+    const logged = lines.filter((line) => /^\S+ \S+ (WARN|ERROR) /.test(line) && Number.parseFloat(line) >= firstFault);
+    for (const listed of await page.locator("h3:has-text('Warnings and errors') + pre").allInnerTexts()) {
+      const counts = Array.from(listed.matchAll(/^(?:The logs have )?(\d+) (?:time|more)/gm), ([, count]) =>
+        Number(count),
+      );
+      assert.equal(
+        counts.reduce((sum, count) => sum + count),
+        logged.length,
+        listed,
+      );
+    }
+  },
+);

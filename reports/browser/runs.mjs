@@ -1,8 +1,9 @@
 // Makes run directories with the `tribunal` binary, from an invented history and invented logs.
 
-import { spawnSync } from "node:child_process";
+import { execFile, spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
+import { promisify } from "node:util";
 
 export const HOSTILE = `</script><img src=x onerror=alert(1)>"'&{{ 7*7 }}\u001b[2J\u202e`;
 
@@ -25,6 +26,37 @@ export function reportOf(scratch, name, words) {
   const runs = mkdtempSync(join(scratch, "runs-"));
   tribunal([...words, "--runs-dir", runs], [0, 1]);
   return join(realpathSync(join(runs, name, "latest")), "report.html");
+}
+
+/** Runs `tribunal demo` on a real cluster in the background, and returns the path of the page. */
+export async function demoReport(scratch) {
+  const runs = mkdtempSync(join(scratch, "runs-"));
+  await promisify(execFile)(process.env.TRIBUNAL, ["demo", "--quiet", "--runs-dir", runs]);
+  return join(realpathSync(join(runs, "demo", "latest")), "report.html");
+}
+
+/** Checks a history in another tool's format, and returns the path of the page. */
+export function checkRows(scratch, name, rows, ...flags) {
+  const file = join(mkdtempSync(join(scratch, "history-")), name);
+  writeFileSync(file, rows.map((row) => `${JSON.stringify(row)}\n`).join(""));
+  return reportOf(scratch, "check", ["check", file, ...flags]);
+}
+
+/**
+ * Returns the rows of 3,000 adds in 12 seconds by twelve clients, and a read. Every tenth add fails, and of the others
+ * those of the odd clients are lost. The nemesis has one row for the start of a cut at 3 s, and one for its end at 5 s.
+ */
+export function lossySet() {
+  const row = (process, type, f, value, seconds) => ({ process, type, f, value, time: Math.round(seconds * 1e9) });
+  const rows = [row("nemesis", "info", "start-cut", "n1", 3), row("nemesis", "info", "stop-cut", null, 5)];
+  const kept = [];
+  for (let value = 0; value < 3000; value++) {
+    const [client, at, fails] = [value % 12, 1 + value / 250, value % 10 === 0];
+    rows.push(row(client, "invoke", "add", value, at), row(client, fails ? "fail" : "ok", "add", value, at + 0.001));
+    if (!fails && client % 2 === 0) kept.push(value);
+  }
+  rows.push(row(12, "invoke", "read", null, 14), row(12, "ok", "read", kept, 14.1));
+  return rows.sort((one, other) => one.time - other.time);
 }
 
 /**

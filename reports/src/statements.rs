@@ -51,7 +51,7 @@ pub(crate) fn script_for_finding(dir: &Path, finding: &Finding) -> Option<String
         line.clear();
     }
     let blocks = operations.iter().filter_map(|operation| {
-        let header = format!("-- {} on {}", operation.label, operation.node);
+        let header = format!("-- {}{}", operation.label, operation.node.on());
         let statements = found
             .get(&operation.invoked)?
             .iter()

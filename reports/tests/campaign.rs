@@ -87,7 +87,7 @@ fn summary(failures: Vec<SeenFailure>) -> CampaignSummary {
 #[test]
 fn text_is_escaped_in_every_format() {
     let campaign = summary(vec![failure("linearizable/x", FailureStatus::New, HOSTILE)]);
-    let page = page(&campaign, &Notes::default(), false);
+    let page = page(&campaign, &Notes::default(), None);
     assert!(!page.contains("<script") && !page.contains("::error::mine\n"), "{page}");
     assert!(
         page.contains("href=\"./runs/etcd.register/javascript%3Ax-4711/report.html\""),
@@ -124,7 +124,7 @@ fn new_failures_come_first_and_accepted_ones_are_skipped() {
         failure("linearizable/d", Gone, "gone one"),
     ]);
     for text in [
-        page(&campaign, &Notes::default(), false),
+        page(&campaign, &Notes::default(), None),
         markdown(&campaign, &Notes::default()),
         last_lines(&campaign, "out", &Notes::default()),
     ] {
@@ -183,7 +183,7 @@ fn each_case_has_a_verdict_and_links_to_its_failing_run() {
             ..campaign.cases[0].clone()
         });
     }
-    let page = page(&campaign, &Notes::default(), false);
+    let page = page(&campaign, &Notes::default(), None);
     let (_, cases) = page.split_once("id=\"cases\"").expect("the cases");
     let rows: Vec<&str> = cases.split("<a ").skip(1).collect();
     for (row, verdict) in rows.iter().zip(["FAIL", "NOT CAUGHT", "PASS"]) {

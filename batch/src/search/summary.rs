@@ -433,7 +433,7 @@ impl BatchCoverage for SearchSummary {
         // The advice is the same for every failure, so only the first one has it.
         let mut new_failures = summary.failures.iter().filter(|failure| failure.counts);
         if let Some(first) = new_failures.find(|failure| self.smallest.contains_key(&failure.id)) {
-            notes.add_section("Known bugs", vec![acceptance_note(first)]);
+            notes.add_section("How to accept a failure", vec![acceptance_note(first)]);
         }
 
         // The faults say how much a pass is worth. After a failure, they are only noise.

@@ -33,11 +33,7 @@ pub const SUMMARY_FILE: &str = "summary.json";
 ///
 /// Returns an error if a file cannot be written, or the JUnit writer fails.
 pub fn write(dir: &Path, summary: &CampaignSummary, notes: &Notes) -> io::Result<()> {
-    // A directory that the user has named with `--out` is in no list.
-    let is_listed = dir
-        .file_name()
-        .is_some_and(|name| name.to_string_lossy().starts_with(&summary.started));
-    replace(&dir.join("index.html"), page(summary, notes, is_listed).as_bytes())?;
+    replace(&dir.join("index.html"), page(summary, notes, Some(dir)).as_bytes())?;
     replace(&dir.join("summary.md"), markdown(summary, notes).as_bytes())?;
     replace(
         &dir.join("junit.xml"),
@@ -110,7 +106,8 @@ fn describe_occurrences(failure: &SeenFailure, summary: &CampaignSummary) -> Str
     }
     match failure.status {
         _ if failure.runs == 0 => parts.push(format!("last seen {}", failure.last_seen)),
-        FailureStatus::Follows => {}
+        FailureStatus::Follows if failure.first_seen == summary.started => parts.push("new".to_owned()),
+        FailureStatus::Follows => parts.push(format!("not new: first seen {}", failure.first_seen)),
         _ if failure.first_seen == summary.started => {}
         _ => parts.push(format!("first seen {}", failure.first_seen)),
     }

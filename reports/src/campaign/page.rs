@@ -1,16 +1,18 @@
-//! The page of a campaign (`index.html`): its failures and its cases, linked to the reports of their runs. It has no
-//! script.
+//! The page of a campaign (`index.html`): its failures and its cases, linked to the reports of their runs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use minijinja::{Value as TemplateValue, context};
+use serde::{Deserialize, Serialize};
 use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailingRun, FailureStatus, NO_BLOCK, SeenFailure};
+use tribunal_history::finding::stored::StoredReasons;
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Outcome, PropertyClass};
+use tribunal_history::{Outcome, PropertyClass, Record};
 
 use super::markdown::format_run_count;
-use super::{Notes, describe_occurrences, describe_seeds, failure_groups};
-use crate::html::{STYLE, outcome_css_class, render};
+use super::{Notes, SUMMARY_FILE, describe_occurrences, describe_seeds, failure_groups};
+use crate::html::{STYLE, outcome_css_class, render, script_hash, way_back};
 use crate::index::url_path;
 use crate::words::{self, visible};
 
@@ -19,11 +21,11 @@ const PAGE: &str = include_str!("page.html");
 /// Maximum number of failures with the same status; `summary.json` has all.
 const FAILURES_MAX: usize = 200;
 
-/// Returns the page of a campaign. One that `is_listed` links to the list of runs.
-pub fn page(summary: &CampaignSummary, notes: &Notes, is_listed: bool) -> String {
+/// Returns the page of a campaign. With its directory, it can link to the list of runs, and to single findings.
+pub fn page(summary: &CampaignSummary, notes: &Notes, dir: Option<&Path>) -> String {
     let groups = failure_groups(summary)
         .into_iter()
-        .map(|(heading, failures)| failure_group_view(heading, &failures, summary, notes));
+        .map(|(heading, failures)| failure_group_view(heading, &failures, summary, notes, dir));
     let facts = [
         match notes.is_search {
             true => ("Search", Some(describe_seeds(summary, "seed"))),
@@ -59,19 +61,23 @@ pub fn page(summary: &CampaignSummary, notes: &Notes, is_listed: bool) -> String
         outcome => words::run_outcome(summary.outcome),
         headline => visible(&summary.headline),
         facts => TemplateValue::from_iter(facts.into_iter().flatten()),
-        problems => split_code_spans(&summary.problems),
-        warnings => split_code_spans(&notes.warnings),
+        problems => visible_lines(&summary.problems),
+        warnings => visible_lines(&notes.warnings),
         is_search => notes.is_search,
-        is_listed,
+        up => dir.and_then(|dir| way_back::link(dir, SUMMARY_FILE)),
         grid => coverage_grid_view(notes),
         sections => TemplateValue::from_iter(notes.sections.iter().map(|(heading, text)| {
-            context! { heading => visible(heading), lines => split_code_spans(text) }
+            context! { heading => visible(heading), lines => visible_lines(text) }
         })),
         groups => TemplateValue::from_iter(groups),
         cases => TemplateValue::from_iter(cases.into_iter().map(|one| case_view(one, summary, notes))),
     };
     let style = TemplateValue::from_safe_string(STYLE.to_owned());
-    render(PAGE, context! { style, page })
+    let script = TemplateValue::from_safe_string(way_back::SCRIPT.to_owned());
+    render(
+        PAGE,
+        context! { style, script, script_sha256 => script_hash(way_back::SCRIPT), page },
+    )
 }
 
 /// Returns the grid of a search, with a row for each group of faults and a column for each workload.
@@ -90,13 +96,8 @@ fn coverage_grid_view(notes: &Notes) -> TemplateValue {
     }
 }
 
-/// Splits each line at its backticks, if they come in pairs. Every second part is code.
-fn split_code_spans(lines: &[String]) -> TemplateValue {
-    let parts = |line: &String| match line.matches('`').count() % 2 {
-        0 => line.split('`').map(visible).collect(),
-        _ => vec![visible(line)],
-    };
-    lines.iter().map(parts).collect()
+fn visible_lines(lines: &[String]) -> TemplateValue {
+    lines.iter().map(|line| visible(line)).collect()
 }
 
 fn failure_group_view(
@@ -104,15 +105,20 @@ fn failure_group_view(
     failures: &[&SeenFailure],
     summary: &CampaignSummary,
     notes: &Notes,
+    dir: Option<&Path>,
 ) -> TemplateValue {
     let shown = failures.iter().take(FAILURES_MAX).map(|failure| {
+        let examples = failure.examples.iter().map(|run| {
+            let anchor = dir.and_then(|dir| finding_anchor(dir, run, &failure.id));
+            failing_run_view(run, &anchor.unwrap_or_default(), summary, notes)
+        });
         context! {
             id => visible(&failure.id),
             tone => if failure.counts { "violation" } else { "neutral" },
             sentence => visible(&failure.sentence),
             circumstances => visible(&describe_occurrences(failure, summary)),
-            examples => TemplateValue::from_iter(failure.examples.iter().map(|run| failing_run_view(run, summary, notes))),
-            notes => split_code_spans(&notes.lines_for_failure(summary, failure)),
+            examples => TemplateValue::from_iter(examples),
+            notes => visible_lines(&notes.lines_for_failure(summary, failure)),
             command => failure.examples.first().map(|run| visible(&run.command)),
         }
     });
@@ -124,7 +130,7 @@ fn failure_group_view(
     }
 }
 
-fn failing_run_view(run: &FailingRun, summary: &CampaignSummary, notes: &Notes) -> TemplateValue {
+fn failing_run_view(run: &FailingRun, anchor: &str, summary: &CampaignSummary, notes: &Notes) -> TemplateValue {
     let case = summary.cases.iter().find(|case| case.name == run.case);
     context! {
         title => visible(&case.map_or_else(|| run.case.clone(), |case| case_title(case, notes))),
@@ -132,7 +138,7 @@ fn failing_run_view(run: &FailingRun, summary: &CampaignSummary, notes: &Notes) 
         seed => run.seed,
         sentence => visible(&run.sentence),
         command => visible(&run.command),
-        link => report_link(run),
+        link => report_link(run, anchor),
     }
 }
 
@@ -150,7 +156,7 @@ fn case_view(case: &CaseSummary, summary: &CampaignSummary, notes: &Notes) -> Te
         ok => words::grouped(case.ok),
         took => if case.runs == 0 { "–".to_owned() } else { words::duration(case.took_ms.saturating_mul(1_000_000)) },
         not_holding => visible(&super::markdown::properties_not_holding(&case.properties)),
-        link => examples.find_map(|run| report_link(run).filter(|_| run.case == case.name)),
+        link => examples.find_map(|run| report_link(run, "").filter(|_| run.case == case.name)),
     }
 }
 
@@ -203,9 +209,38 @@ fn flags_without_workload(case: &CaseSummary) -> Vec<String> {
 }
 
 /// Returns the address of a run's report, if its directory was kept. It is percent-encoded, so it needs no escaping.
-fn report_link(run: &FailingRun) -> Option<TemplateValue> {
+fn report_link(run: &FailingRun, anchor: &str) -> Option<TemplateValue> {
     let dir = url_path(run.dir.as_ref()?.as_bytes());
-    Some(TemplateValue::from_safe_string(format!("./{dir}/report.html")))
+    Some(TemplateValue::from_safe_string(format!("./{dir}/report.html{anchor}")))
+}
+
+/// The part of a run's `results.json` that says which finding describes each failure.
+#[derive(Serialize, Deserialize)]
+struct RunFailures {
+    failures: Vec<RunFailure>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct RunFailure {
+    id: String,
+    finding: Option<u16>,
+}
+
+impl Record for RunFailures {
+    const FORMAT: &'static str = StoredReasons::FORMAT;
+    const VERSION: u32 = StoredReasons::VERSION;
+}
+
+/// Returns the place of a failure in a run's report, unless the report opens on it.
+fn finding_anchor(dir: &Path, run: &FailingRun, id: &str) -> Option<String> {
+    let results = RunFailures::load_within(dir, Path::new(run.dir.as_ref()?).join(StoredReasons::FILE)).ok()?;
+    // In a campaign, an ID ends with the faults.
+    let (id, _) = id.rsplit_once('/')?;
+    match results.failures.iter().find(|failure| failure.id == id)?.finding {
+        Some(0) => None,
+        Some(index) => Some(format!("#finding-{}", u32::from(index) + 1)),
+        None => Some("#checks".to_owned()),
+    }
 }
 
 /// Formats the stamp of a directory, such as `2026-11-22T06-20-01Z`, as a time.

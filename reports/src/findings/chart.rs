@@ -1,6 +1,7 @@
 //! The frame of a picture over time: named rows on a time axis, below the faults and the leaders of that period.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
 
 use tribunal_history::event::{Completion, Invocation};
 use tribunal_history::time::is_time;
@@ -17,6 +18,11 @@ const ROW: f64 = 26.0;
 
 /// Half the height of a mark in a row.
 pub(super) const MARK: f64 = 8.0;
+
+/// The distance between the columns of counts, their maximum height, and the minimum height of each part.
+const COLUMN: f64 = 3.0;
+const COLUMN_HEIGHT: f64 = ROW - 6.0;
+const PART_HEIGHT_MIN: f64 = 2.0;
 
 /// Maximum number of faults that are drawn.
 const FAULTS_MAX: usize = 12;
@@ -123,6 +129,41 @@ impl Chart {
         let top = number(self.y(row) - MARK);
         let ticks = positions.iter().map(|x| format!("M{x} {top}v{}", 2.0 * MARK));
         self.canvas.path(class, &ticks.collect::<String>());
+    }
+
+    /// Draws the number of events in each interval as a column, on one scale for all `rows`. The parts of a column are
+    /// stacked in the order of `classes`, since ticks would cover each other. An event has its time and its class's index.
+    pub(crate) fn draw_counts<const N: usize>(
+        &mut self,
+        classes: [&str; N],
+        first_row: usize,
+        rows: &[Vec<(u64, usize)>],
+    ) {
+        let mut columns: BTreeMap<(usize, u32), [u32; N]> = BTreeMap::new();
+        for (row, events) in (first_row..).zip(rows) {
+            for (ns, class) in events
+                .iter()
+                .filter(|(ns, _)| (self.range_ns.0..=self.range_ns.1).contains(ns))
+            {
+                let column = (self.x(*ns) / COLUMN).round() as u32;
+                columns.entry((row, column)).or_insert([0; N])[*class] += 1;
+            }
+        }
+        let highest = columns.values().map(|counts| counts.iter().sum::<u32>()).max();
+        let unit = COLUMN_HEIGHT / f64::from(highest.unwrap_or(1));
+
+        let mut paths = classes.map(|_| String::new());
+        for ((row, column), counts) in columns {
+            let mut y = self.y(row) + COLUMN_HEIGHT / 2.0;
+            for (path, count) in paths.iter_mut().zip(counts).filter(|(_, count)| *count > 0) {
+                let height = (f64::from(count) * unit).max(PART_HEIGHT_MIN);
+                y -= height;
+                let _ = write!(path, "M{} {}v{}", f64::from(column) * COLUMN, number(y), number(height));
+            }
+        }
+        for (class, path) in classes.into_iter().zip(paths) {
+            self.canvas.path(class, &path);
+        }
     }
 
     /// Marks a period in red across all rows, explains it below the axis, and returns the picture.

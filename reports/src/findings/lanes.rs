@@ -234,7 +234,15 @@ fn frame(before: Option<&LaneStep>, step: &LaneStep, columns: &[&Column]) -> Tem
         }
     });
     let text = match step.kind {
-        StepKind::Log => format!("{} logged", crate::words::nodes(&step.actors)),
+        StepKind::Log => {
+            let mut lines = step.text.lines();
+            let first = lines.next().unwrap_or_default();
+            let more = match lines.count() {
+                0 => String::new(),
+                count => format!(" and {}", plural(count as u64, "more line")),
+            };
+            format!("{} logged “{first}”{more}", crate::words::nodes(&step.actors))
+        }
         _ => step.text.clone(),
     };
     context! {

@@ -1,4 +1,4 @@
-//! The elements that a read of a set is missing, over time: a row for each node, with a tick for each element that the
+//! The elements that a read of a set is missing, over time: a row for each node, with the numbers of elements that the
 //! node acknowledged. Lost elements usually cluster on one node during one fault, which shows the cause.
 
 use std::collections::{BTreeMap, HashSet};
@@ -16,6 +16,12 @@ const ADDS: [&str; 3] = ["add", "broadcast", "insert"];
 
 /// Maximum number of nodes with a row.
 const NODES_MAX: usize = 25;
+
+/// The classes of the parts of a column, from the bottom up, and their indexes.
+const CLASSES: [&str; 3] = ["f-tick wrong", "f-tick", "f-tick other"];
+const MISSING: usize = 0;
+const PRESENT: usize = 1;
+const LATER: usize = 2;
 
 pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Event]) -> Option<Figure> {
     let is_about_elements = [AnomalyClass::LostWrite, AnomalyClass::StaleRead].contains(&finding.class);
@@ -47,7 +53,17 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
     };
     let reads =
         on_key().filter(|(request, _)| request.function == "read" && (range.0..=range.1).contains(&request.time_ns));
-    let (incomplete, complete): (Vec<_>, Vec<_>) = reads.partition(lacks_one);
+    let reads =
+        [Vec::from_iter(reads.map(|one| {
+            (one.0.time_ns, if lacks_one(&one) { MISSING } else { PRESENT })
+        }))];
+
+    let mark = |add: &(&Value, &Completion)| match present.contains(add.0) {
+        true => (add.1.time_ns, PRESENT),
+        false => (add.1.time_ns, if is_missing(&add) { MISSING } else { LATER }),
+    };
+    let rows = Vec::from_iter(adds.values().map(|adds| Vec::from_iter(adds.iter().map(mark))));
+    let count = |wanted| rows.iter().flatten().filter(|(_, class)| *class == wanted).count();
 
     let row_name = |node: &NodeId| format!("adds{}", node.on());
     let names: Vec<String> = adds
@@ -59,16 +75,8 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
     let label = format!("this read is missing {}", plural(missing.len(), "element"));
     let picture = |name: &str, width| {
         let mut chart = Chart::new(name, width, range, report, &names);
-        for (row, adds) in adds.values().take(NODES_MAX).enumerate() {
-            let (seen, unseen): (Vec<_>, Vec<_>) = adds.iter().partition(|(element, _)| present.contains(element));
-            let time = |(_, ack): &(&Value, &Completion)| ack.time_ns;
-            chart.draw_ticks("f-tick other", row, unseen.iter().copied().map(time));
-            chart.draw_ticks("f-tick", row, seen.into_iter().map(time));
-            chart.draw_ticks("f-tick wrong", row, unseen.into_iter().filter(is_missing).map(time));
-        }
-        for (class, reads) in [("f-tick", &complete), ("f-tick wrong", &incomplete)] {
-            chart.draw_ticks(class, names.len() - 1, reads.iter().map(|(request, _)| request.time_ns));
-        }
+        chart.draw_counts(CLASSES, 0, &rows[..names.len() - 1]);
+        chart.draw_counts(CLASSES, names.len() - 1, &reads);
         chart.finish((read.invoked_ns, read.invoked_ns), &label)
     };
     let by_node = adds.iter().filter(|(node, _)| **node != NodeId::UNKNOWN);
@@ -80,12 +88,18 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
     Some(Figure {
         html: draw_wide_and_narrow(name, picture),
         caption: format!(
-            "Each tick is an acknowledged add. Blue: returned by the read at {}. Red: missing from it{}. Gray: added \
-             after it. In the last row, the red reads are those that are missing a red element.",
+            "The columns count acknowledged adds. Blue: {} returned by the read at {}. Red: {} missing from it{}.{} \
+             In the last row, the red reads are those that are missing a red element.",
+            grouped(count(PRESENT)),
             words::moment(read.invoked_ns),
+            grouped(count(MISSING)),
             match by_node.is_empty() {
                 true => String::new(),
                 false => format!(" ({})", by_node.join(", ")),
+            },
+            match count(LATER) {
+                0 => String::new(),
+                later => format!(" Gray: {} added after it.", grouped(later)),
             }
         ),
     })

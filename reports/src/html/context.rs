@@ -9,7 +9,7 @@ use tribunal_history::time::is_time;
 use tribunal_history::{DrawnOperation, Event, Finding, Operation, Report, Sequence, Value, file};
 
 use super::logs::Logs;
-use super::{ORIGIN_FILE, lanes, operations};
+use super::{ORIGIN_FILE, lanes, operations, way_back};
 use crate::findings::{self, FindingSources, RenderedFinding};
 
 /// Maximum number of findings on the page.
@@ -43,8 +43,8 @@ pub(crate) struct RunData<'a> {
     pub logs: Logs,
     /// The wall-clock time at which the run's clock started, if it was recorded.
     pub origin: Option<String>,
-    /// True if the run directory is inside a campaign's, at `runs/CASE/RUN`.
-    pub is_in_campaign: bool,
+    /// The link to the list of runs or to the campaign.
+    pub way_back: Option<minijinja::Value>,
 }
 
 /// A finding in its run.
@@ -86,7 +86,7 @@ impl<'a> RunData<'a> {
             findings: Vec::new(),
             logs: Logs::default(),
             origin: dir.and_then(read_start_timestamp),
-            is_in_campaign: dir.is_some_and(|dir| dir.join("../../../campaign.json").is_file()),
+            way_back: dir.and_then(|dir| way_back::link(dir, "report.json")),
         };
         for (index, finding) in report.findings.iter().enumerate().take(FINDINGS_MAX) {
             let trace = traces.get(index).and_then(Option::as_ref);

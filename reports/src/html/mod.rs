@@ -9,7 +9,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use minijinja::{Environment, UndefinedBehavior, Value as TemplateValue, context};
+use minijinja::{Environment, HtmlEscape, UndefinedBehavior, Value as TemplateValue, context};
 use sha2::{Digest as _, Sha256};
 use tribunal_history::{Event, Report, Sequence};
 
@@ -21,6 +21,7 @@ pub(crate) mod logs;
 mod operations;
 mod timeline;
 mod view;
+pub(crate) mod way_back;
 
 pub use operations::{Annotation, brief};
 pub use timeline::Annotate;
@@ -35,7 +36,7 @@ const PAGE: &str = include_str!("page.html");
 pub(crate) const STYLE: &str = include_str!("style.css");
 
 /// The modules of the script, each after those that it imports.
-const MODULES: [&str; 11] = [
+const MODULES: [&str; 12] = [
     include_str!("script/dom.js"),
     include_str!("script/data.js"),
     include_str!("script/view.js"),
@@ -46,6 +47,7 @@ const MODULES: [&str; 11] = [
     include_str!("script/chart.js"),
     include_str!("script/panes.js"),
     include_str!("script/trace.js"),
+    way_back::SCRIPT,
     include_str!("script/main.js"),
 ];
 
@@ -100,7 +102,19 @@ pub(crate) fn script_hash(script: &str) -> TemplateValue {
 pub(crate) fn render(template: &str, data: TemplateValue) -> String {
     let mut environment = Environment::new();
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
+    environment.add_filter("prose", with_code_spans);
     // The extension turns escaping on.
     let page = environment.render_named_str("page.html", template, data);
     page.expect("the template is well formed, and uses only what the view has")
+}
+
+/// Escapes a message, and shows the parts between its backticks as code, if they come in pairs.
+fn with_code_spans(text: &str) -> TemplateValue {
+    let escaped = HtmlEscape(text).to_string();
+    if text.matches('`').count() % 2 == 1 {
+        return TemplateValue::from_safe_string(escaped);
+    }
+    let tags = std::iter::once("").chain(["<code>", "</code>"].into_iter().cycle());
+    let parts = tags.zip(escaped.split('`')).flat_map(|(tag, part)| [tag, part]);
+    TemplateValue::from_safe_string(parts.collect())
 }

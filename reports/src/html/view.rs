@@ -52,7 +52,7 @@ pub(crate) fn page_view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) ->
         ),
         facts => banner_facts(run),
         sensitivity => sensitivity_summary(report),
-        is_in_campaign => run.is_in_campaign,
+        up => run.way_back.clone(),
         doubts_heading => match report.verdict.outcome {
             RunOutcome::Pass => "Warnings",
             RunOutcome::Violation => "What went wrong",

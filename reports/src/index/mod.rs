@@ -55,6 +55,8 @@ pub struct Entry {
     pub is_campaign: bool,
     /// Modification time of its result file, in seconds and nanoseconds.
     finished: (i64, i64),
+    /// The name of its group of runs, with that of the file if it is a checked history.
+    name: String,
     seed: Option<u64>,
     /// The number and the kinds of its faults; empty for a campaign.
     faults: String,
@@ -75,13 +77,12 @@ impl Entry {
     }
 
     fn directory_timestamp(&self) -> Option<&str> {
-        let stamp = self.path.rsplit('/').next()?.get(..STAMP_LENGTH)?;
-        let is_stamp = stamp.chars().all(|c| c.is_ascii_digit() || "-TZ".contains(c));
-        is_stamp.then_some(stamp)
+        timestamp(self.path.rsplit('/').next()?)
     }
 
     fn load(dir: &Path, path: String, is_campaign: bool, finished: (i64, i64)) -> Option<Self> {
         let text = |text: &str| clip(&visible(text), TEXT_CHARS_MAX);
+        let group = text(path.split('/').next().unwrap_or_default());
         if is_campaign {
             let summary = CampaignSummary::load_within(dir, SUMMARY_FILE).ok()?;
             let mut systems: Vec<&str> = summary.cases.iter().map(|case| case.system.as_str()).collect();
@@ -89,7 +90,7 @@ impl Entry {
             systems.dedup();
             systems.retain(|system| !system.is_empty());
 
-            let is_search = dir.join("search.jsonl").exists();
+            let is_search = is_search(dir);
             let kind = match summary.block {
                 _ if is_search => "search",
                 NO_BLOCK => "sweep",
@@ -103,6 +104,7 @@ impl Entry {
                 workload: kind.to_owned(),
                 is_campaign,
                 finished,
+                name: group,
                 seed: is_search.then_some(summary.block),
                 faults: String::new(),
             });
@@ -120,10 +122,28 @@ impl Entry {
             workload: text(&report.run.workload),
             is_campaign,
             finished,
+            name: match Path::new(&report.run.name).file_name().filter(|_| group == "check") {
+                Some(file) => text(&format!("check {}", file.display())),
+                None => group,
+            },
             seed: report.run.seed,
             faults: html::describe_fault_kinds(&report),
         })
     }
+}
+
+/// Returns the start time with which the name of a run directory begins.
+pub(crate) fn timestamp(name: &str) -> Option<&str> {
+    let stamp = name.get(..STAMP_LENGTH)?;
+    stamp
+        .chars()
+        .all(|c| c.is_ascii_digit() || "-TZ".contains(c))
+        .then_some(stamp)
+}
+
+/// Returns true if the campaign in `dir` is a search.
+pub(crate) fn is_search(dir: &Path) -> bool {
+    dir.join("search.jsonl").exists()
 }
 
 /// Shortens the absolute paths in the name of a system, such as a Maelstrom node's binary, to their file names.
@@ -223,7 +243,7 @@ fn render_index_page(entries: &[Entry]) -> String {
             // Percent-encoded, so it needs no escaping.
             link => TemplateValue::from_safe_string(format!("./{}/{}", url_path(entry.path.as_bytes()), entry.page())),
             path => visible(&entry.path),
-            name => visible(entry.path.split('/').next().unwrap_or_default()),
+            name => entry.name.as_str(),
             seed => entry.seed.map(|seed| seed.to_string()).unwrap_or_default(),
             faults => entry.faults.as_str(),
             started => entry.started(),

@@ -46,7 +46,7 @@ export class Chart {
     const clients = new Plot(this.clients.svg, state.from, state.to);
     const room = this.scroller.clientHeight - cluster.y - 1;
     if (state.chart === "performance") drawPerformance(clients, run, operations, room);
-    else drawClients(clients, view, operations, room);
+    else drawClients(clients, view, view.withFinding(operations), room);
     clients.y = Math.max(clients.y, room);
     this.drawBackground(cluster, ticks, top);
     this.drawBackground(clients, ticks, 0);

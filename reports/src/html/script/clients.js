@@ -6,7 +6,7 @@
 /** @import { Operation, Run } from "./data.js" */
 /** @import { Plot, Target } from "./plot.js" */
 /** @import { View } from "./view.js" */
-import { length, onNode, RESULTS } from "./data.js";
+import { length, onNode, outcome, RESULTS } from "./data.js";
 import { clamp, draw } from "./dom.js";
 import { CHARACTER_WIDTH, fit } from "./plot.js";
 
@@ -30,8 +30,8 @@ const BAR_WIDTH_MIN = 40;
 /** @type {(run: Run, operation: Operation | undefined) => Target | undefined} */
 export function operationTarget(run, operation) {
   if (!operation) return undefined;
-  const { label, client, result, from, to, error } = operation;
-  const text = `${label}\nclient ${client}${onNode(operation)}, ${result === "ok" ? "succeeded" : result} after ${length(run, to - from)}\n${error}`;
+  const { label, client, from, to, error } = operation;
+  const text = `${label}\nclient ${client}${onNode(operation)}, ${outcome(operation)} after ${length(run, to - from)}\n${error}`;
   return { text, operation };
 }
 

@@ -47,6 +47,9 @@ import { duration, plural, query } from "./dom.js";
 
 export const RESULTS = /** @type {const} */ (["ok", "failed", "indeterminate"]);
 
+/** Returns an outcome in the words of the page's header. @param {Operation} operation */
+export const outcome = ({ result }) => (result === "ok" ? "succeeded" : result);
+
 /** @param {string} selector */
 function decode(selector) {
   const binary = atob(query(selector, HTMLScriptElement).text);

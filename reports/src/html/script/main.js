@@ -162,7 +162,7 @@ class Timeline {
       action();
     });
     addEventListener("popstate", () => {
-      if (location.hash === "" || location.hash.includes("=")) view.update(view.parse(location.hash), "from-url");
+      if (/^$|=|^#finding-/.test(location.hash)) view.update(view.parse(location.hash), "from-url");
     });
     const { scroller, overview } = this.chart;
     overview.svg.addEventListener("pointerup", () => scroller.focus({ preventScroll: true }));
@@ -203,16 +203,19 @@ function unfoldTarget() {
 unfoldTarget();
 addEventListener("hashchange", unfoldTarget);
 
-// A report that was copied out of its run directory has no list of runs to go back to.
-query("#up", HTMLElement).hidden = !/\/(latest|\d{4}-\d\d-\d\dT[^/]+)\/report\.html$/.test(location.pathname);
-
 for (const command of document.querySelectorAll("code.command")) {
-  command.addEventListener("click", async () => {
+  const copy = async () => {
     // Pages that are served over plain HTTP have no clipboard, so the text is selected for copying by hand.
     if (!navigator.clipboard) return getSelection()?.selectAllChildren(command);
     await navigator.clipboard.writeText(command.textContent ?? "");
     command.classList.add("copied");
     setTimeout(() => command.classList.remove("copied"), 1000);
+  };
+  command.addEventListener("click", copy);
+  command.addEventListener("keydown", (event) => {
+    if (!(event instanceof KeyboardEvent) || !["Enter", " "].includes(event.key)) return;
+    event.preventDefault();
+    copy();
   });
 }
 

@@ -3,7 +3,7 @@
 /** @import { Chart } from "./chart.js" */
 /** @import { Line, Operation } from "./data.js" */
 /** @import { View } from "./view.js" */
-import { length, loadDetails, moment, onNode } from "./data.js";
+import { length, loadDetails, moment, onNode, outcome } from "./data.js";
 import { html, plural, query, words } from "./dom.js";
 
 /** A list that only creates the rows that are scrolled into view. */
@@ -104,16 +104,19 @@ export class List {
   }
 
   /**
-   * Selects the item after or before the selected one, also beyond the range.
+   * Selects the item after or before the selected one, also beyond the range. In the list, that is one of the list's kind.
    * @param {1 | -1} direction
    */
   step(direction) {
-    const { view } = this;
+    const { view, scroller } = this;
+    const { tab, operation, line } = view.state;
+    const stepsLines = tab === "logs" && (!operation || document.activeElement === scroller);
     /** @type {(Line | Operation)[]} */
-    const all = view.state.tab === "logs" && !view.state.operation ? view.lines : view.operations;
-    const current = view.state.operation ?? view.state.line;
+    const all = stepsLines ? view.lines : view.operations;
+    const current = stepsLines ? line : operation;
     const index = current ? all.indexOf(current) : -1;
-    const next = index >= 0 ? all[index + direction] : (this.items[0] ?? all[0]);
+    const topmost = this.items[Math.ceil(scroller.scrollTop / this.rowHeight)];
+    const next = index >= 0 ? all[index + direction] : (topmost ?? all[0]);
     if (next) "text" in next ? view.select(null, next) : view.select(next);
   }
 }
@@ -168,10 +171,7 @@ export async function renderDetails(view) {
         ]
       : [
           ["Summary", item.label],
-          [
-            "Result",
-            `${item.result === "ok" ? "succeeded" : item.result}${onNode(item)}${item.completed ? ` after ${length(run, to - from)}` : ""}`,
-          ],
+          ["Result", `${outcome(item)}${onNode(item)}${item.completed ? ` after ${length(run, to - from)}` : ""}`],
           ["Error", item.error],
           ...(details.operations[item.index] ?? []),
           ["Sent", moment(run, from, 6)],

@@ -1,6 +1,7 @@
 // The state of the timeline: its range, its filters and its selection. The URL's fragment mirrors it.
 
 /** @import { Finding, Line, Operation, Run } from "./data.js" */
+import { outcome } from "./data.js";
 import { clamp, words } from "./dom.js";
 
 /**
@@ -36,7 +37,7 @@ export class View {
   constructor(run, onChange) {
     this.run = run;
     this.onChange = onChange;
-    this.state = this.parse("");
+    this.state = this.parse(location.hash.includes("=") ? "" : location.hash);
     /** The operations and lines that pass the filters, at any time of the run. */
     this.operations = run.operations;
     this.lines = run.lines;
@@ -126,13 +127,13 @@ export class View {
     };
     if (filters.operations !== this.filters.operations) {
       this.relabel();
-      const [always, matches] = [new Set(this.finding?.operations), matcher(find)];
+      const conditions = words(find).map(operationCondition);
       /** @param {Operation} one */
       const passes = (one) =>
         (node === null || one.node === node) &&
         (keys.length === 0 || one.keys.some(([first, end]) => keys.some((key) => first <= key && key < end))) &&
-        (!find || matches(`client ${one.client} ${one.nodeName} ${one.result} ${one.label} ${one.error}`));
-      this.operations = this.run.operations.filter((one) => passes(one) || always.has(one.index));
+        conditions.every((holds) => holds(one));
+      this.operations = this.run.operations.filter(passes);
     }
     if (filters.lines !== this.filters.lines) {
       const matches = matcher(search);
@@ -153,13 +154,26 @@ export class View {
   }
 
   /**
+   * Adds the finding's operations in the range, which the chart marks whatever the filters are.
+   * @param {Operation[]} operations
+   */
+  withFinding(operations) {
+    const { from, to } = this.state;
+    const own = this.finding?.operations.flatMap((index) => this.run.operations[index] ?? []) ?? [];
+    const missing = own.filter((one) => one.from <= to && from <= one.to && !operations.includes(one));
+    return missing.length === 0
+      ? operations
+      : [...operations, ...missing].sort((one, other) => one.index - other.index);
+  }
+
+  /**
    * Returns the state that a URL's fragment describes. Without a range, that is the context of a finding.
    * @param {string} fragment
    * @returns {State}
    */
   parse(fragment) {
     const { run } = this;
-    const parameters = new URLSearchParams(fragment.replace(/^#/, ""));
+    const parameters = new URLSearchParams(fragment.replace(/^#/, "").replace(/^finding-/, "finding="));
     /** @param {string} name */
     const number = (name) => {
       const value = Number.parseFloat(parameters.get(name)?.replace(/^n/, "") ?? "");
@@ -220,4 +234,22 @@ export class View {
 function matcher(search) {
   const wanted = words(search);
   return (/** @type {string} */ text) => wanted.every((word) => text.toLowerCase().includes(word));
+}
+
+/**
+ * Returns the test for one word of the operations' filter. An outcome or a client selects exactly the operations that
+ * have it. Any other word is looked for in the text, where a number matches only as a whole: `k1` is not `k12`.
+ * @param {string} word
+ * @returns {(one: Operation) => boolean}
+ */
+function operationCondition(word) {
+  if (["succeeded", "ok", "failed", "indeterminate"].includes(word))
+    return (one) => outcome(one) === word || one.result === word;
+  if (/^client \d+$/.test(word)) return (one) => `client ${one.client}` === word;
+  const escaped = word.replace(/[^\w\s]/g, "\\$&");
+  const pattern = new RegExp(
+    `${/^\d/.test(word) ? "(?<!\\d)" : ""}${escaped}${/\d$/.test(word) ? "(?!\\d)" : ""}`,
+    "i",
+  );
+  return (one) => pattern.test(`client ${one.client} ${one.nodeName} ${outcome(one)} ${one.label} ${one.error}`);
 }
