@@ -471,10 +471,12 @@ test("the list of runs names a checked file, keeps its search, and says when it 
   assert.equal(await page.innerText("a.row strong"), "check lossy-set.jsonl");
   await page.getByText("Passed").click();
   assert.ok(await page.getByText("No runs match").isVisible());
+  await page.getByText("All 1").click();
   await page.getByLabel("Search runs").fill("nothing");
-  const again = await visit(join(dirname(set), "../../index.html"), { fragment: new URL(page.url()).hash });
-  assert.equal(await again.getByLabel("Search runs").inputValue(), "nothing");
-  assert.ok(await again.getByText("No runs match").isVisible());
+  await page.goto("about:blank");
+  await page.goBack();
+  await page.getByText("No runs match").waitFor();
+  assert.equal(await page.getByLabel("Search runs").inputValue(), "nothing");
 });
 
 test("a campaign says whether a symptom is new, and links to its own finding", async () => {
