@@ -122,10 +122,23 @@ impl ObservedTest<'_> {
             }
         }
 
+        self.withdraw_passes_of_failed_setup(&mut evaluation.properties);
         evaluation.properties.extend(skipped_property(&skipped));
         self.waive_missing_coverage(&mut evaluation.properties);
         sort_causes_first(&mut evaluation.findings);
         evaluation
+    }
+
+    /// The first requests may have succeeded on some nodes, but they are no witness if another node has failed them.
+    fn withdraw_passes_of_failed_setup(&self, properties: &mut [Assessed]) {
+        if self.live_run.is_ok_and(|live| !live.run.seen.started) {
+            let claims = properties
+                .iter_mut()
+                .filter(|one| one.class() != PropertyClass::Harness);
+            for claim in claims.filter(|one| one.verdict() == Outcome::Pass) {
+                claim.amend(|_| Assessment::untested("the run ended before its workload"));
+            }
+        }
     }
 
     /// Keeps missing coverage from deciding the outcome if the user accepts it, or if it is only a symptom.
