@@ -37,7 +37,7 @@ use crate::emulated_write;
 use crate::generator::{BadReply, ClientIndex, Generator, Next, Op, UniqueValues, Workload, key_name};
 use crate::ranges::{self, Statement, StepKind};
 use crate::recorder::Completion;
-use crate::rotation::KeyRotation;
+use crate::rotation::{FailureStreaks, KeyRotation};
 use crate::rpc;
 
 /// A function that the clients of a workload provide.
@@ -188,6 +188,7 @@ pub struct Messages {
     lists: BTreeMap<u64, u64>,
     /// Replaces `lists`, if all clients move to fresh keys together.
     rotation: Option<KeyRotation>,
+    failures: FailureStreaks,
     /// True if transactions write registers instead of appending to lists.
     has_registers: bool,
     /// The total of the accounts in this client's first read.
@@ -216,6 +217,7 @@ impl Messages {
             settings,
             lists: BTreeMap::new(),
             rotation: None,
+            failures: FailureStreaks::default(),
             has_registers: false,
             opening_total: None,
             values: UniqueValues::new(lane),
@@ -296,6 +298,24 @@ impl Messages {
                 }
             } else if matches!(value, Value::List(list) if list.len() >= LIST_LENGTH_MAX) {
                 self.lists.insert(number % keys, number + keys);
+            }
+        }
+    }
+
+    /// Moves on from the keys of a transaction on which too many have failed.
+    fn retire_failing_keys(&mut self, op: &Op, is_ok: bool) {
+        let keys = u64::from(self.settings.keys.get());
+        let touched = self.touched(op);
+        let numbers = touched
+            .iter()
+            .filter_map(|key| key.strip_prefix('k')?.parse::<u64>().ok());
+        for number in BTreeSet::from_iter(numbers) {
+            if !self.failures.count(number % keys, is_ok) {
+                continue;
+            }
+            match &self.rotation {
+                Some(rotation) => rotation.retire(number, keys),
+                None => _ = self.lists.insert(number % keys, number + keys),
             }
         }
     }
@@ -612,6 +632,9 @@ impl Generator for Messages {
     fn observe(&mut self, op: &Op, completion: &Completion) {
         // A value whose acknowledgment fails may be delivered again, which the check allows.
         self.received = None;
+        if self.workload == Workload::Append {
+            self.retire_failing_keys(op, matches!(completion, Completion::Ok(_)));
+        }
         let Completion::Ok(reply) = completion else {
             // The queue may not be empty after all.
             self.is_empty = false;

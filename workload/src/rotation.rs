@@ -6,6 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// Number of acknowledged writes after which a key is replaced.
 const WRITES_PER_KEY: u64 = 16;
 
+/// Number of a client's failed transactions in a row after which a key is replaced.
+const FAILURES_PER_KEY: u64 = 4;
+
 /// The slot that counts the writes in ranges.
 const RANGE_SLOT: u64 = u64::MAX;
 
@@ -45,9 +48,32 @@ impl KeyRotation {
         slot + self.lock_write_counts().get(&slot).unwrap_or(&0) / WRITES_PER_KEY * slots
     }
 
-    /// Counts an acknowledged write. Failed ones do not count, so an outage adds no keys to the final reads.
+    /// Counts an acknowledged write.
     pub(crate) fn count_write(&self, key: u64, slots: u64) {
         *self.lock_write_counts().entry(key % slots).or_default() += 1;
+    }
+
+    /// Replaces a key before its time, unless it has been replaced already.
+    pub(crate) fn retire(&self, key: u64, slots: u64) {
+        let mut counts = self.lock_write_counts();
+        let writes = counts.entry(key % slots).or_default();
+        *writes = (*writes).max((key / slots + 1) * WRITES_PER_KEY);
+    }
+}
+
+/// One client's failed transactions in a row, for each slot.
+///
+/// A key that stays locked would fail most transactions for the rest of the run, and hide every other bug. The final reads
+/// still report it. An outage looks the same, so the patience doubles with each key that fails too.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FailureStreaks(BTreeMap<u64, u64>);
+
+impl FailureStreaks {
+    /// Counts a transaction on the key of a slot. Returns true if the key should be retired.
+    pub(crate) fn count(&mut self, slot: u64, is_ok: bool) -> bool {
+        let streak = self.0.entry(slot).or_default();
+        *streak = if is_ok { 0 } else { *streak + 1 };
+        *streak >= FAILURES_PER_KEY && streak.is_power_of_two()
     }
 }
 
@@ -64,5 +90,23 @@ mod tests {
             one.count_write(3, 10);
         }
         assert_eq!((other.current_key(3, 10), other.current_key(4, 10)), (13, 4));
+    }
+
+    #[test]
+    fn key_is_retired_once_however_many_clients_give_up() {
+        let rotation = KeyRotation::default();
+        rotation.retire(3, 10);
+        rotation.retire(3, 10);
+        assert_eq!((rotation.current_key(3, 10), rotation.current_key(4, 10)), (13, 4));
+    }
+
+    #[test]
+    fn outage_retires_ever_fewer_keys() {
+        let mut streaks = FailureStreaks::default();
+        let retired = Vec::from_iter((1..=40).filter(|_| streaks.count(3, false)));
+        assert_eq!(retired, [4, 8, 16, 32]);
+
+        let is_ok = |number| number % 4 == 0;
+        assert!(!(0..40).any(|number| streaks.count(3, is_ok(number))));
     }
 }
