@@ -417,6 +417,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn excerpt_has_the_assertion_before_a_long_report() {
+        let assertion = "a.c:63: append: Assertion `first == index' failed.";
+        let counters = Vec::from_iter((0..60).map(|number| format!("counter_{number}:0")));
+        let excerpt = stack_trace(&format!("started\n{assertion}\n{}\nEND\n", counters.join("\n")));
+        assert_eq!(excerpt[1], assertion);
+        assert_eq!(excerpt.last().unwrap(), "END");
+    }
+
+    #[test]
     fn extracts_crash_cause_from_stack_traces_of_each_language() {
         let go = "up\npanic: out of range\n\ngoroutine 1 [running]:\nmain.main()\n\tmain.go:7 +0x24\n";
         let java = "ERROR Fatal\njava.lang.IllegalStateException: cannot load\n\tat a.B.c(B.java:1)\n\

@@ -1,6 +1,6 @@
 //! Recognizes the stack traces of Rust, Go, Java, Python and C in a node's output.
 
-use super::{LAST_LINES, rust};
+use super::{FATAL_MARKS, LAST_LINES, find_error, rust};
 
 /// Maximum number of lines of a stack trace.
 const TRACE_LINES_MAX: usize = 40;
@@ -30,12 +30,15 @@ pub(super) struct Exception<'a> {
     pub rest: &'a [&'a str],
 }
 
-/// Returns the last stack trace in a log with the lines just before it, or else the last lines of the log.
+/// Returns the last stack trace in a log with the lines just before it. Without one, returns the last lines of the log,
+/// from its fatal error on if a long report follows that.
 pub fn stack_trace(log: &str) -> Vec<String> {
     let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
     let start = (0..lines.len()).rfind(|index| parse_exception(&lines[*index..]).is_some());
-    let start = start.map_or(lines.len().saturating_sub(3 * LAST_LINES), |start| {
-        start.saturating_sub(2)
+    let start = start.map(|start| start.saturating_sub(2)).unwrap_or_else(|| {
+        let fatal = find_error(&lines).filter(|cause| cause.has_mark(&FATAL_MARKS));
+        let length = fatal.map_or(0, |cause| cause.lines_after + 3);
+        lines.len().saturating_sub(length.max(3 * LAST_LINES))
     });
 
     // Python prints the innermost frame last, and a server may have survived the exception, so the end matters too.
