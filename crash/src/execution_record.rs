@@ -38,6 +38,8 @@ pub(super) struct ExecutionRecord {
     pub first_success_after: Option<Duration>,
     /// For a recovery that began with a bare quorum: whether that has served.
     pub quorum_served: Option<bool>,
+    /// True for a recovery that has ended before it started the nodes outside its bare quorum.
+    pub is_rest_down: bool,
     /// True for a recovery whose checks could have found a lost write.
     pub is_witness: bool,
     /// The evidence that the nodes keep their state outside their data directories.

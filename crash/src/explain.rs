@@ -2,10 +2,12 @@
 
 use itertools::Itertools as _;
 use tribunal_history::Text;
+use tribunal_history::text::listed;
 use tribunal_world_process::disk::FileOperation;
 
 use super::execution_record::TourLog;
 use super::failed_state::{FailedState, FailureCondition};
+use super::plan::RestartOrder;
 use super::recording::{CrashKind, CrashState};
 
 /// The unit in which the kernel splits a write.
@@ -60,7 +62,19 @@ pub(super) fn explain_failure(failed: &FailedState) -> String {
         sentences.push("The last sync belonged to a write with O_DSYNC, and protected only its pages.".to_owned());
     }
 
-    if recording.is_cluster() {
+    sentences.extend(
+        recording
+            .joined
+            .map(|node| format!("{node} had joined the cluster as a new member.")),
+    );
+    if failed.is_rest_down {
+        let RestartOrder { first, rest } = &state.order;
+        sentences.push(format!(
+            "Afterward, {} restarted first, and failed while {} stayed down.",
+            listed(first),
+            listed(rest)
+        ));
+    } else if recording.is_cluster() {
         sentences.push(format!("Afterward, {}.", state.order.describe()));
     }
     if let Some(order) = &failed.harmless_order {

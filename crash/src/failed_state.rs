@@ -16,6 +16,8 @@ pub(super) struct FailedState {
     /// The end of each node's output during the recovery.
     pub logs: BTreeMap<NodeId, String>,
     pub conditions: BTreeSet<FailureCondition>,
+    /// True if the recovery has failed before the nodes outside its bare quorum started.
+    pub is_rest_down: bool,
     /// Another order of the restarts, in which the same files recover.
     pub harmless_order: Option<RestartOrder>,
 }

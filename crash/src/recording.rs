@@ -55,7 +55,7 @@ pub(super) struct Recording {
     pub tour: TourLog,
     pub is_truncated: bool,
     /// The node whose member was replaced, in this run or an earlier one.
-    joined: Option<NodeId>,
+    pub joined: Option<NodeId>,
     /// The times at which the disks had seen every store to mapped memory; `None` if the nodes make no such stores.
     pub flushed_at: Option<Vec<u64>>,
     keys: BTreeSet<String>,

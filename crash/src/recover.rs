@@ -119,6 +119,12 @@ async fn run_recovery(session: &ClusterSession<'_>, recovery: &RecoveryInput) ->
     keys.insert(written_key.clone());
     session.execution.borrow_mut().keys.clone_from(&keys);
 
+    session.execution.borrow_mut().is_rest_down = !order.rest.is_empty();
+    let start_rest = || {
+        session.execution.borrow_mut().is_rest_down = false;
+        nodes.start(&order.rest)
+    };
+
     nodes.start(&order.first)?;
     let served = read_and_write(session, &mut clients[0], &order.first, &keys, &written_key).await;
     if !order.rest.is_empty() {
@@ -130,14 +136,14 @@ async fn run_recovery(session: &ClusterSession<'_>, recovery: &RecoveryInput) ->
     let has_formed = recovery.before.iter().any(|step| step.is_acknowledged_write());
     let must_serve = session.executor.shared.plan.promises_failover && has_formed;
     if served.is_err() && !order.rest.is_empty() && !must_serve {
-        nodes.start(&order.rest)?;
+        start_rest()?;
         read_and_write(session, &mut clients[0], &all, &keys, &written_key).await?;
     } else {
         served?;
     }
 
     if all.len() > 1 {
-        nodes.start(&order.rest)?;
+        start_rest()?;
         nodes.wait_until_ready(&order.rest, session.patience).await?;
 
         // Without a comparison, only reads show what the other nodes have. Clients that follow the leader cannot ask them.

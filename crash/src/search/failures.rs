@@ -75,6 +75,7 @@ impl SearchWorker<'_> {
             symptom,
             state,
             conditions,
+            is_rest_down: execution.is_rest_down,
             harmless_order: None,
         }))
     }

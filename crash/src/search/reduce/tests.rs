@@ -35,6 +35,7 @@ fn failure(state: CrashState, symptom: Symptom) -> FailedState {
         history: Vec::new(),
         logs: [].into(),
         conditions: posix.into_iter().collect(),
+        is_rest_down: false,
         harmless_order: None,
     }
 }
