@@ -26,6 +26,9 @@ struct Store {
 struct State {
     failover_ms: u64,
     needs_first_node: bool,
+    /// From the first kill on, nothing is served until all nodes were killed together.
+    deadlocks: bool,
+    outlasts_outages: bool,
     /// Network faults have no effect, and only the leader serves.
     bypasses_network: bool,
     is_walk_proved: bool,
@@ -79,7 +82,9 @@ impl StoreObserver for Store {
     fn has_acknowledged(&self, _: Duration, except: &[NodeId]) -> bool {
         let state = self.state();
         let connected = state.connected_nodes();
+        let is_deadlocked = state.deadlocks && !state.started.is_empty() && !state.connected_at_kill.contains(&0);
         connected.len() > 1
+            && !is_deadlocked
             && !(state.bypasses_network && except.contains(&connected[0]))
             && (!state.needs_first_node || connected[0] == NODES[0])
             && self.world.now() >= state.changed + Duration::from_millis(state.failover_ms)
@@ -181,6 +186,8 @@ fn walk_with(change: impl FnOnce(&mut State)) -> (State, WalkResult) {
         let mut rules = WalkRules::default();
         rules.may_restart = true;
         rules.failover_bound = Some(Duration::from_secs(3));
+        rules.recovery_bound = Duration::from_secs(3);
+        rules.outlasts_outages = store.state().outlasts_outages;
         let link = WalkLink::new(&store, rules);
 
         let stop = AtomicBool::new(false);
@@ -232,6 +239,21 @@ fn missed_failover_ends_the_walk() {
     let (state, result) = walk_with(|state| state.needs_first_node = true);
     assert_eq!(result.outage.map(|(cut_off, _)| cut_off), Some(vec![NODES[0]]));
     assert_eq!(state.started.len(), 1);
+}
+
+#[test]
+fn walk_goes_on_after_an_outage_and_restarts_nodes_only_if_it_must() {
+    for deadlocks in [false, true] {
+        let (state, result) = walk_with(|state| {
+            state.outlasts_outages = true;
+            state.needs_first_node = !deadlocks;
+            state.deadlocks = deadlocks;
+        });
+        assert!(result.outage.is_some() && !result.has_ended_at_outage(), "{result:?}");
+        assert_eq!(result.unrecovered.is_some(), deadlocks);
+        assert_eq!(state.started[1] == (FaultKind::Kill, NODES.to_vec()), deadlocks);
+        assert!(state.started.len() > 3, "{:?}", state.started);
+    }
 }
 
 #[test]

@@ -56,6 +56,9 @@ pub use write::{rebuild, write};
 /// The note with a line for each exception that a node survived.
 pub const EXCEPTIONS_PROPERTY: &str = "survived-exceptions";
 
+/// The note with a line for each failure of a run that has several.
+pub const FAILURES_PROPERTY: &str = "distinct-failures";
+
 /// The title of that note.
 pub const EXCEPTIONS_TITLE: &str = "Exceptions that nodes survived";
 

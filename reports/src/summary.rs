@@ -69,6 +69,8 @@ pub(crate) fn with_manifest(report: &Report, manifest: Option<&Manifest>) -> Str
         // The other commands need the run directory, which the reader of a bug report does not have.
         let command = stored::Commands::of(report).self_contained();
         blocks.push(format_promises(report));
+        let list = report.properties.iter().find(|one| one.id == crate::FAILURES_PROPERTY);
+        blocks.extend(list.map(|list| Section::new(&list.title, fenced("text", &printed(&list.detail))).open()));
         blocks.extend(manifest.map(|manifest| format_versions_and_settings(report, manifest)));
         blocks.push(format_commands(command.cloned().as_slice()));
         blocks.extend(format_findings(&report.findings));

@@ -97,6 +97,14 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
         lines.push(String::new());
         lines.extend(log.lines().map(|line| format!("  | {line}")));
     }
+    if let Some(list) = report
+        .properties
+        .iter()
+        .find(|one| one.id == crate::FAILURES_PROPERTY && explains)
+    {
+        lines.extend([String::new(), format!("{}, for `shrink` and `rerun`:", list.title)]);
+        lines.extend(list.detail.lines().map(|line| format!("  {line}")));
+    }
     if !lines.is_empty() {
         lines.push(String::new());
     }

@@ -47,6 +47,7 @@ mod s3;
 mod search;
 mod secrets;
 mod setup;
+mod several;
 mod simulation_world;
 mod sql;
 mod ssh;

@@ -131,6 +131,8 @@ pub struct WalkRules {
     pub failover_bound: Option<Duration>,
     /// The time within which a cluster without faults must acknowledge a write.
     pub recovery_bound: Duration,
+    /// True if the walk goes on after an outage or a stuck follower, once the cluster serves again.
+    pub outlasts_outages: bool,
 }
 
 /// What a walk has observed beside the history.
@@ -145,6 +147,10 @@ pub struct WalkResult {
     pub has_diverged: bool,
     /// True if a connected follower has not caught up.
     pub has_stuck_follower: bool,
+    /// True if the walk has gone on after the outage or the stuck follower.
+    pub has_gone_on: bool,
+    /// The wait in which the connected cluster acknowledged no write, if a restart has then helped.
+    pub unrecovered: Option<Range<Duration>>,
     /// The [openings](plan::opening_names) of which it has made every move.
     pub openings: BTreeSet<&'static str>,
     /// The latest moves, each with its start.
@@ -155,6 +161,11 @@ impl WalkResult {
     /// Returns true if the walk has found a violation.
     pub fn has_violation(&self) -> bool {
         self.outage.is_some() || self.has_diverged || self.has_stuck_follower
+    }
+
+    /// Returns true if an outage has ended the walk.
+    pub fn has_ended_at_outage(&self) -> bool {
+        self.outage.is_some() && !self.has_gone_on
     }
 }
 
@@ -194,7 +205,9 @@ impl<'a> WalkLink<'a> {
 
     /// Returns true if the walk has ended at an outage, a divergence or a stuck follower.
     pub fn has_found_violation(&self) -> bool {
-        self.result().has_violation()
+        // Every wrong read after a divergence would be its symptom, so no walk goes on after one.
+        let result = self.result();
+        result.has_diverged || result.has_violation() && !result.has_gone_on
     }
 
     pub(crate) fn orders(&self) -> MutexGuard<'_, VecDeque<Order>> {

@@ -2,6 +2,7 @@
 
 mod faults;
 mod operator;
+mod resume;
 mod single_links;
 
 use std::sync::atomic::Ordering;
@@ -79,7 +80,10 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
         let mut walker = Walker {
             planned_end,
             deadline: planned_end + extension.unwrap_or_default(),
-            failover_bound: link.rules.failover_bound.filter(|_| has_replicas),
+            failover_bound: link
+                .rules
+                .failover_bound
+                .filter(|_| has_replicas && !link.result().has_gone_on),
             driver: self,
             link,
             number,
@@ -106,6 +110,7 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
         let obstacle = walker.describe_obstacle();
         let Walker {
             next_step,
+            planned_end,
             proof,
             has_cut_network,
             error,
@@ -175,6 +180,7 @@ impl<'w, E: Env, T: Target> Walker<'w, '_, '_, E, T> {
         let label = earlier.filter(|step| is_walk(&step.fault)).count() as u64;
 
         self.measure_failover().await;
+        self.resume_after_outage().await;
         let founders = self.members.clone();
         let mut plan = WalkPlan::new(
             self.driver.seed,
@@ -209,6 +215,7 @@ impl<'w, E: Env, T: Target> Walker<'w, '_, '_, E, T> {
             }
             rounds += 1;
             self.audit(&mut plan, rounds % ROUNDS_PER_CATCH_UP == 0).await;
+            self.resume_after_outage().await;
         }
 
         self.connect_all().await;
@@ -374,11 +381,12 @@ impl<'w, E: Env, T: Target> Walker<'w, '_, '_, E, T> {
 
         // A store that needs more than a bare majority would otherwise never get a write.
         let rules = &self.link.rules;
-        if !has_served || rules.can_compare || rules.can_await_followers && is_catch_up_due {
+        let awaits_followers = rules.can_await_followers && !self.link.result().has_gone_on;
+        if !has_served || rules.can_compare || awaits_followers && is_catch_up_due {
             plan.advance(Connect::All, None);
             self.connect_all().await;
             let serves = self.await_service(self.scaled(PATIENCE)).await;
-            if serves && rules.can_await_followers {
+            if serves && awaits_followers {
                 self.find_leader().await;
                 self.order_and_wait(Order::AwaitFollowers).await;
             }
@@ -472,7 +480,7 @@ impl<'w, E: Env, T: Target> Walker<'w, '_, '_, E, T> {
         let has_exclusions = !self.driver.nemesis.target.exclusions(false).is_empty();
         let written = &self.link.rules.moves;
         let reason = match self.moves {
-            _ if self.link.result().outage.is_some() => {
+            _ if self.link.result().has_ended_at_outage() => {
                 "the store stopped serving before a move had cut nodes off; fix that outage first"
             }
             _ if self.is_stopped() => "the run ended before a move had cut nodes off",

@@ -65,6 +65,16 @@ impl Recovery<'_> {
             return BuiltInProperty::Recovery.property(Assessment::untested(reason));
         }
 
+        if let Some(waited) = seen.restarted_after.clone().filter(|_| row.verdict == Outcome::Pass) {
+            let violation = Assessment::violated(text!(
+                "the connected nodes acknowledged no write from {} until their restart at {}",
+                moment(waited.start),
+                moment(waited.end)
+            ));
+            let property = BuiltInProperty::Recovery.property(violation.with_causes([Cause::named("not-serving")]));
+            return inconclusive_if_machine_slow(property, waited, bound, seen, events, load);
+        }
+
         if let Some(violation) = self
             .unreadable_keys_violation()
             .filter(|_| row.verdict == Outcome::Pass)

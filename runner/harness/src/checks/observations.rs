@@ -78,6 +78,8 @@ pub struct Observations {
     pub is_cut_short: bool,
     /// True if an outage, a divergence or a stuck follower has ended the faults. The later phases go on.
     pub has_violation_ended_faults: bool,
+    /// The wait of a walk in which the connected cluster acknowledged no write, before a restart helped.
+    pub restarted_after: Option<Range<u64>>,
     pub rollout: Rollout,
     /// The properties that a backend, a built-in client or the triggers have decided themselves.
     pub properties: Vec<Assessed>,

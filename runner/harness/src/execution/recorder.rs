@@ -63,6 +63,7 @@ struct RecordingState {
     writer: Option<Writer<BufWriter<File>>>,
     counts: Counts,
     closed: bool,
+    phase: Option<Phase>,
     following: OnlineCheck,
     /// For each node, the latest start of a write that it has acknowledged.
     acknowledged: BTreeMap<NodeId, Duration>,
@@ -209,7 +210,12 @@ impl Recorder {
 
     /// Records that the run enters a phase.
     pub fn phase(&self, phase: Phase) {
+        self.lock().phase = Some(phase);
         self.record_event(|seq, time_ns, _| Event::Phase(PhaseEvent { seq, time_ns, phase }));
+    }
+
+    pub(crate) fn is_in(&self, phase: Phase) -> bool {
+        self.lock().phase == Some(phase)
     }
 
     /// Appends new events to the file and flushes it.

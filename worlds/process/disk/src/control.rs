@@ -1,6 +1,6 @@
 //! The files through which a disk is controlled from outside. They need no connection and survive a restart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -197,8 +197,8 @@ impl Control {
 pub struct DiscardedChanges {
     /// A clause for each change, or for all lost writes of a file.
     pub clauses: Vec<String>,
-    /// The files that have lost writes.
-    pub written_files: Vec<String>,
+    /// For each file, the decimal numbers in its lost writes. They tie the value of a client's write to the file.
+    pub numbers: BTreeMap<String, BTreeSet<u64>>,
 }
 
 /// A control file that is parsed again whenever it was replaced.

@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use fuser::INodeNo;
 
-use crate::control::{Control, SEED};
+use crate::control::{Control, DiscardedChanges, SEED};
 use crate::inodes::{InodeTable, OpenFile};
 use crate::journal::{Journal, NameChange};
 use crate::model::{ChangeEffect, ChangeOrigin, Fate, Level, Loss, LossPattern, Unsynced};
@@ -26,6 +26,9 @@ const CHANGES_MAX: usize = 1 << 14;
 
 /// Number of unsynced name changes at which they become durable. Each may hold a deleted file open.
 const NAME_CHANGES_MAX: usize = 256;
+
+/// Number of lost bytes that are searched for the values of clients.
+const SCANNED_BYTES_MAX: u64 = 1 << 18;
 
 /// The place of a power failure among the file operations.
 #[derive(Clone, Copy, Debug)]
@@ -157,9 +160,11 @@ impl VolatileState {
     pub(crate) fn cut_power(&mut self, nodes: &mut InodeTable, moment: PowerFailurePoint, point: &str) -> String {
         let applied = self.write_back(nodes).and_then(|()| {
             let loss = self.draw_loss(moment, point)?;
+            let changes = DiscardedChanges {
+                clauses: self.unsynced.describe_by_file(&loss),
+                numbers: self.lost_numbers(nodes, &loss)?,
+            };
             self.apply_loss(nodes, &loss)?;
-
-            let changes = self.unsynced.describe_by_file(&loss);
             self.control.write(crate::control::DISCARDED, &changes)?;
             Ok(changes.clauses.join("; "))
         });
@@ -199,6 +204,28 @@ impl VolatileState {
         let writes = changes.filter(|(_, change)| change.is_write() && files.contains(&change.file));
         loss.extend(writes.map(|(index, _)| (index, Fate::Lost)));
         Ok(self.unsynced.restrict(Level::Ext4, &loss))
+    }
+
+    /// Returns the decimal numbers in the newest of the lost writes, by file.
+    fn lost_numbers(&self, nodes: &mut InodeTable, loss: &Loss) -> io::Result<BTreeMap<String, BTreeSet<u64>>> {
+        let mut numbers = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut bytes_left = SCANNED_BYTES_MAX;
+        for change in loss.keys().rev().map(|index| &self.unsynced.changes[*index]) {
+            if let ChangeEffect::Write { range, .. } = &change.effect
+                && let Ok(open) = nodes.open_file_mut(INodeNo(change.file))
+            {
+                let length = bytes_left.min(range.end - range.start);
+                bytes_left -= length;
+                let bytes = open.contents.read(&open.file, range.start, length)?;
+                let words = bytes.split(|byte| !byte.is_ascii_digit());
+                let found = words.filter_map(|word| str::from_utf8(word).ok()?.parse::<u64>().ok());
+                numbers
+                    .entry(change.label.path.display().to_string())
+                    .or_default()
+                    .extend(found);
+            }
+        }
+        Ok(numbers)
     }
 
     fn apply_loss(&mut self, nodes: &mut InodeTable, loss: &Loss) -> io::Result<()> {

@@ -303,6 +303,14 @@ impl Cluster {
         self.target.supervisor.lock_and_reap().crashes.clone()
     }
 
+    /// Restarts the nodes that have crashed after they were ready, a few times each.
+    ///
+    /// # Errors
+    /// Returns an error if a process cannot be started.
+    pub fn restart_crashed(&self) -> Result<(), WorldError> {
+        self.target.supervisor.restart_crashed()
+    }
+
     /// Returns what each power failure has discarded.
     pub fn power_losses(&self) -> Vec<PowerLoss> {
         self.target.supervisor.lock().power_losses.clone()

@@ -28,6 +28,8 @@ pub(crate) struct Node {
     pub(crate) is_upgraded: bool,
     /// True from its upgrade until that start, which brings the `files` of the other version.
     pub(crate) has_old_files: bool,
+    /// True if its last process was ready before it ended.
+    pub(crate) was_ready: bool,
     /// Number of disk faults in effect because of which a correct node may exit.
     pub(crate) failing_disk_faults: u32,
     /// The damage to its files that has not been undone. A correct node may exit because of it.

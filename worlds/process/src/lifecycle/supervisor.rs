@@ -30,6 +30,9 @@ use crate::support::{lock, wait_until};
 use crate::system::layout::{Layout, remove_directory};
 use tribunal_history::status::Status;
 
+/// Number of times that a node is restarted after its own crashes.
+const RESTARTS_AFTER_CRASH_MAX: usize = 3;
+
 /// Time for a killed process to disappear. One that is in an fsync exits after it, which can take seconds.
 const REAP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -216,6 +219,7 @@ impl Supervisor {
             .as_ref()
             .map_or_else(String::new, |loss| format!("; {loss}"));
         let is_expected = is_ended_by_us || node.damage.is_some();
+        node.was_ready = process.is_ready;
         node.lifecycle = Lifecycle::Down {
             pid,
             status,
@@ -395,6 +399,20 @@ impl Supervisor {
             }
         }
         result
+    }
+
+    /// Restarts the nodes that have crashed after they were ready, unless they keep doing so.
+    pub(crate) fn restart_crashed(&self) -> Result<(), WorldError> {
+        let mut table = self.lock_and_reap();
+        for &id in &self.layout.nodes {
+            let crashes = table.exits.iter().filter(|exit| exit.node == id).count();
+            let node = table.node(id);
+            let has_crashed = matches!(node.lifecycle, Lifecycle::Down { is_expected: false, .. }) && node.was_ready;
+            if has_crashed && crashes <= RESTARTS_AFTER_CRASH_MAX && self.layout.membership.member(id).is_some() {
+                self.start(&mut table, id)?;
+            }
+        }
+        Ok(())
     }
 
     /// Sends SIGSTOP to those of `nodes` that are up, and returns them.

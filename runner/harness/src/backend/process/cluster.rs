@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use tribunal_history::Phase;
 use tribunal_history::{FaultKind, NodeId, jsonl};
 use tribunal_nemesis::Target as _;
 use tribunal_nemesis::triggers::Triggers;
@@ -121,7 +122,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
     seen
 }
 
-/// Awaits `future`, and meanwhile samples the load of the machine and ends the run at a crash if it should.
+/// Awaits `future`. Meanwhile, samples the load of the machine, and at a crash restarts the node or ends the run.
 async fn monitor_cluster<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, future: impl Future<Output = T>) -> T {
     let sample = || {
         let threads = cluster.map_or_else(NodeThreads::new, Cluster::thread_times);
@@ -147,6 +148,12 @@ async fn monitor_cluster<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, futur
             has_announced_crash = true;
             run.stop.fetch_or(run.spec.checks.stops_at_crash, Ordering::SeqCst);
             run.progress.notice(&format!("VIOLATED: {exit}"));
+        }
+
+        // Otherwise, the rest of the run could find no bug that needs this node.
+        let goes_on = has_announced_crash && !run.is_cut_short() && run.recorder.is_in(Phase::Safety);
+        if let Some(Err(error)) = cluster.filter(|_| goes_on).map(Cluster::restart_crashed) {
+            Harness::current().report(format_args!("cannot restart a crashed node: {error}"));
         }
 
         // Further faults would only add outages to the report. The grace lets a restart that is under way finish.

@@ -33,11 +33,13 @@ impl<W: World> PhaseRunner<'_, W> {
         let mut connected = self.world.nodes();
         connected.retain(|node| !cut_off.contains(node));
         let began_ns = nanos(began.saturating_sub(self.recorder.start_time()));
-        (!cut_off.is_empty() || !seen.has_unrecovered_node()).then_some(FollowerProbeResult::FailedInWalk {
-            cut_off,
-            connected,
-            began_ns,
-        })
+        (!cut_off.is_empty() || !seen.has_unrecovered_node() && walk.unrecovered.is_none()).then_some(
+            FollowerProbeResult::FailedInWalk {
+                cut_off,
+                connected,
+                began_ns,
+            },
+        )
     }
 
     /// `clients` have each been served, and the cluster has already done without the `dispensable` nodes. Returns `None` if

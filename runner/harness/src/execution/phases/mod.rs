@@ -52,6 +52,7 @@ use crate::execution::bursts::LoadControl;
 use crate::execution::first_requests::{FirstRequests, SetupError};
 use crate::execution::recorder::Recorder;
 use crate::execution::{ActiveRun, Progress, Stage};
+use crate::support::nanos;
 use crate::support::waiting::unless_stopped;
 
 /// Longest time that clients that are processes may take to start. The run then goes on without the missing ones.
@@ -136,13 +137,18 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         seen.follower_reads = follower_reads;
         seen.clients_stopped = Some(clients_stopped);
 
+        seen.restarted_after = walk.unrecovered.as_ref().map(|waited| {
+            let in_history = |time: Duration| nanos(time.saturating_sub(self.recorder.start_time()));
+            in_history(waited.start)..in_history(waited.end)
+        });
+
         let followers = self.run_liveness_phase(&walk, seen).await;
         seen.followers = self.failed_failover(&walk, seen).or(followers);
         if walk.outage.is_none() {
             seen.quorum = self.probe_quorum(&mut keys.main, seen).await;
         }
         seen.partial_partitions = self.probe_partial_partitions(seen).await;
-        let may_restart = self.spec.config.final_restart && !self.has_workload_ended() && walk.outage.is_none();
+        let may_restart = self.spec.config.final_restart && !self.has_workload_ended() && !walk.has_ended_at_outage();
         seen.has_final_restart = may_restart && self.final_restart(&keys.main, seen).await;
         if let Some(history) = keys.set.take() {
             seen.set_history = Some(self.finish_set(history, seen).await);

@@ -56,12 +56,18 @@ fn describe_violation(properties: &[Assessed], findings: &[Finding]) -> String {
             format!("{crash} · also {}", describe_finding(finding))
         }
         (_, Some(finding)) => describe_finding(finding),
-        (None, None) => match violated.next() {
-            Some(one) if one.id() == BuiltInProperty::Recovery.id() => {
-                format!("the cluster did not recover · {}", brief_detail(one))
-            }
-            one => one.map_or_else(String::new, |one| tribunal_reports::failure(&property(one))),
-        },
+        (None, None) => violated.next().map(describe_property).unwrap_or_default(),
+    }
+}
+
+/// Says how a property was violated.
+pub(super) fn describe_property(violated: &Assessed) -> String {
+    if BuiltInProperty::NoCrash.matches(violated) {
+        brief_detail(violated)
+    } else if BuiltInProperty::Recovery.matches(violated) {
+        format!("the cluster did not recover · {}", brief_detail(violated))
+    } else {
+        tribunal_reports::failure(&property(violated))
     }
 }
 

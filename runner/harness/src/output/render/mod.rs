@@ -1,5 +1,6 @@
 //! Writes the sentences of a report. This is the last step, and nothing reads or edits what it returns.
 
+mod failures;
 mod headline;
 mod lanes;
 mod node_names;
@@ -120,12 +121,19 @@ impl TestResults {
     ) -> RenderedTest {
         self.name_nodes(sources.node_names);
 
+        let is_live = sources.real_nodes.is_some() && self.outcome() == RunOutcome::Violation;
+        if is_live {
+            self.lead_with_simplest(&mut failures);
+        }
+
         let explained = self.explain_findings(sources);
+        let list = self.list_failures(&failures, &explained.positions).filter(|_| is_live);
         for failure in &mut failures {
             failure.finding = failure.finding.map(|index| explained.positions[index]);
         }
 
         let mut properties = [&self.properties[..], &self.notes(sources)].concat();
+        properties.extend(list);
         properties.extend(node_names::legend(sources.node_names));
 
         let report = Report {
@@ -190,7 +198,7 @@ impl TestResults {
     ) {
         if let Some(nodes) = sources.real_nodes {
             if let Some(file) = sources.file {
-                node_setup::add_likely_mistakes(findings, &self.faults, file);
+                node_setup::add_likely_mistakes(findings, &self.faults, file, nodes.events);
             }
             let power_failures = PowerFailures::new(nodes, self.run.nodes);
             let first_fault = self.faults.first().filter(|_| self.outcome() == RunOutcome::Violation);

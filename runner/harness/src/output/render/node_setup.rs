@@ -1,8 +1,11 @@
 //! What a report says about the system file, which its reader may not have.
 
+use std::collections::BTreeMap;
+
 use itertools::Itertools as _;
+use tribunal_history::operation::pair;
 use tribunal_history::report::FaultSummary;
-use tribunal_history::{AnomalyClass, Finding};
+use tribunal_history::{AnomalyClass, Event, Finding, Value};
 use tribunal_reports::NODE_SETUP_PROPERTY;
 use tribunal_world_process::system::file::{Route, SystemFile};
 
@@ -11,6 +14,9 @@ use crate::verdict::harness_status;
 
 /// Other files may hold nothing but a key.
 const CONFIGURATIONS: [&str; 7] = [".conf", ".cfg", ".cnf", ".properties", ".toml", ".yaml", ".yml"];
+
+/// Number of results that may equal the input of another node by chance, as the total of a counter does.
+const COINCIDENCES_MAX: usize = 2;
 
 const LINES_MAX: usize = 40;
 const LINE_CHARS_MAX: usize = 600;
@@ -63,7 +69,12 @@ pub(super) fn note(file: &SystemFile) -> Option<Assessed> {
 }
 
 /// A wrong rule for compare-and-set, and nodes that form no cluster, look like a broken store from the start.
-pub(super) fn add_likely_mistakes(findings: &mut [Finding], faults: &[FaultSummary], file: &SystemFile) {
+pub(super) fn add_likely_mistakes(
+    findings: &mut [Finding],
+    faults: &[FaultSummary],
+    file: &SystemFile,
+    events: &[Event],
+) {
     let is_routed = file.client.route == Route::Leader;
     let fault_ns = faults.first().map_or(u64::MAX, |fault| fault.start_ns);
     let early = findings.iter().filter(|finding| finding.time_ns < fault_ns);
@@ -80,7 +91,12 @@ pub(super) fn add_likely_mistakes(findings: &mut [Finding], faults: &[FaultSumma
         ),
         (
             has_several_nodes && !is_routed,
-            "A node may serve reads from its own copy, or the nodes may not form one cluster. For a single server, set `count = 1`.",
+            match has_several_nodes && have_nodes_shared_values(events) {
+                true => "A node may serve reads from its own copy. If that is by design, weaken `guarantees`.",
+                false => {
+                    "A node may serve reads from its own copy, or the nodes may not form one cluster. For a single server, set `count = 1`."
+                }
+            },
         ),
     ];
 
@@ -99,5 +115,31 @@ pub(super) fn add_likely_mistakes(findings: &mut [Finding], faults: &[FaultSumma
         let is_surprise = file.client.has_stale_followers && first.class == AnomalyClass::StaleRead;
         let lines = Vec::from_iter(is_surprise.then(|| former_leader.to_owned()));
         first.add_excerpt("The system file sets `stale_followers`", &lines);
+    }
+}
+
+/// Returns true if nodes have returned values that clients had only sent to other nodes.
+fn have_nodes_shared_values(events: &[Event]) -> bool {
+    let operations = pair(events).unwrap_or_default();
+    let sent = operations
+        .iter()
+        .flat_map(|one| numbers(&one.input).into_iter().map(|number| (number, one.node)));
+    let mut first_nodes = BTreeMap::new();
+    for (number, node) in sent {
+        first_nodes.entry(number).or_insert(node);
+    }
+
+    let shared = operations.iter().flat_map(|one| {
+        let is_foreign = |number: &i64| first_nodes.get(number).is_some_and(|node| *node != one.node);
+        numbers(&one.output).into_iter().filter(is_foreign).collect_vec()
+    });
+    shared.unique().nth(COINCIDENCES_MAX).is_some()
+}
+
+fn numbers(value: &Value) -> Vec<i64> {
+    match value {
+        Value::Int(number) => vec![*number],
+        Value::List(values) | Value::Set(values) => values.iter().flat_map(numbers).collect(),
+        _ => value.get("value").map(numbers).unwrap_or_default(),
     }
 }

@@ -1,6 +1,6 @@
 //! Adds to a finding what the power failures before it have discarded.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
 use tribunal_history::operation::pair;
@@ -26,7 +26,8 @@ struct PowerFailure<'a> {
     time_ns: u64,
     /// A clause for each loss. A plain kill has none.
     losses: &'a [String],
-    written_files: &'a [String],
+    /// The numbers that each file has lost.
+    numbers: Option<&'a BTreeMap<String, BTreeSet<u64>>>,
 }
 
 /// The kills of a run, with what each has discarded.
@@ -49,7 +50,7 @@ impl<'a> PowerFailures<'a> {
                 node: kill.node,
                 time_ns: kill.time_ns,
                 losses: loss.map_or(&[], |loss| &loss.changes.clauses),
-                written_files: loss.map_or(&[], |loss| &loss.changes.written_files),
+                numbers: loss.map(|loss| &loss.changes.numbers),
             }
         }));
 
@@ -137,36 +138,41 @@ fn describe_lost_write(
         .operations
         .iter()
         .rfind(|one| one.ending == Ending::Ok && one.input.get("value").is_some())?;
-    let failure = failures.iter().find(|one| Some(one.time_ns) > write.completed_ns)?;
+    let mut later = failures.iter().filter(|one| Some(one.time_ns) > write.completed_ns);
+    let first = later.clone().next()?;
+    let value = write.input.get("value")?;
     let is_read_again = operations.iter().any(|one| {
-        one.completed_ns > Some(failure.time_ns)
-            && one.input.get("key") == write.input.get("key")
-            && Some(&one.output) == write.input.get("value")
+        one.completed_ns > Some(first.time_ns) && one.input.get("key") == write.input.get("key") && one.output == *value
     });
+    if is_read_again || write.function != "write" && finding.class != AnomalyClass::LostWrite {
+        return None;
+    }
 
-    let files = failure.written_files.iter().take(FILES_MAX).collect_vec();
-    let is_lost = !is_read_again && (write.function == "write" || finding.class == AnomalyClass::LostWrite);
-    let time = moment(failure.time_ns);
-    let node = failure.node;
-    match files[..] {
-        _ if !is_lost => None,
-        // The discarded changes may belong to later writes, which were not yet acknowledged.
-        [_, ..] => {
-            let cause = match is_only_node {
+    // Most power failures discard something, so only a file that has lost this very value is a cause.
+    let number = value.as_int().and_then(|number| u64::try_from(number).ok());
+    let tied = later.find_map(|failure| {
+        let files = failure.numbers?.iter();
+        let files = files.filter(|(_, lost)| number.is_some_and(|number| lost.contains(&number)));
+        let files = files.map(|(file, _)| file).take(FILES_MAX).collect_vec();
+        (!files.is_empty()).then_some((failure, files))
+    });
+    match tied {
+        Some((failure, files)) => Some(format!(
+            " {}: when the power failed at {}, {} had not synced {}, which had this value.",
+            match is_only_node {
                 true => "The write was probably lost",
                 false => "Either the read came from a node that had not caught up, or the write was lost",
-            };
-            Some(format!(
-                " {cause}: when the power failed at {time}, {node} had not synced {}.",
-                listed(files)
-            ))
-        }
-        [] if !is_only_node => None,
-        [] if finding.class == AnomalyClass::LostWrite => Some(format!(
-            " The write was probably lost when {node} was killed at {time}."
+            },
+            moment(failure.time_ns),
+            failure.node,
+            listed(files)
         )),
-        [] => Some(format!(
-            " {node} was killed at {time}, and has not returned the value since."
-        )),
+        None => is_only_node.then(|| {
+            let time = moment(first.time_ns);
+            format!(
+                " {} was killed at {time}, and has not returned the value since.",
+                first.node
+            )
+        }),
     }
 }

@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::unsynced::{ChangeEffect, Fate, Loss, Unsynced, UnsyncedChange};
-use crate::control::DiscardedChanges;
 use crate::traps::file_kind_glob;
 
 /// Number of lost changes that a description names.
@@ -122,7 +121,7 @@ impl Unsynced {
     }
 
     /// Like [`Unsynced::describe`], with one clause for the lost writes of each file.
-    pub(crate) fn describe_by_file(&self, loss: &Loss) -> DiscardedChanges {
+    pub(crate) fn describe_by_file(&self, loss: &Loss) -> Vec<String> {
         let mut by_file: BTreeMap<&Path, Vec<(&UnsyncedChange, &Fate)>> = BTreeMap::new();
         for (index, fate) in loss {
             let change = &self.changes[*index];
@@ -155,16 +154,7 @@ impl Unsynced {
                 .extend((changes.len() > NAMED_MAX).then(|| format!("more changes to {} were lost", path.display())));
         }
         clauses.extend((by_file.len() > FILES_MAX).then(|| format!("{} files lost changes in all", by_file.len())));
-
-        let written = loss
-            .keys()
-            .map(|index| &self.changes[*index])
-            .filter(|change| change.is_write());
-        let files = BTreeSet::from_iter(written.map(|change| change.label.path.display().to_string()));
-        DiscardedChanges {
-            clauses,
-            written_files: files.into_iter().take(FILES_MAX).collect(),
-        }
+        clauses
     }
 
     /// Says in a sentence or two why the changes of a loss were not safe. It is empty if nothing is lost.

@@ -83,6 +83,7 @@ impl<W: World> PhaseRunner<'_, W> {
         rules.failover_bound = (promises_failover && has_clients).then(|| spec.failover_bound());
 
         rules.recovery_bound = spec.checks.liveness_bound;
+        rules.outlasts_outages = !spec.checks.stops_at_crash && !spec.kind.is_simulated();
         rules.has_own_times = self.has_own_times();
         rules.can_compare = self.can_compare_under_faults();
         rules.compares_after_restarts = self.compares_after_restarts();
