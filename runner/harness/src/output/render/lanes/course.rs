@@ -228,6 +228,14 @@ impl<'a> ClusterCourse<'a> {
         let node = sample.node;
         let samples = self.statuses.entry(node).or_default();
         let previous = samples.last().copied();
+        let is_same_term = |one: &&&StatusSample| {
+            one.incarnation == sample.incarnation && one.status.term.is_some() && one.status.term == sample.status.term
+        };
+        let has_led_term = samples
+            .iter()
+            .rev()
+            .take_while(is_same_term)
+            .any(|one| one.status.leads(node));
         samples.push(sample);
 
         let mut view = LaneNode::new(node);
@@ -244,10 +252,13 @@ impl<'a> ClusterCourse<'a> {
         let led = before.filter(|before| before.leads(node));
         let was_candidate = before.is_some_and(|before| before.role == Some(NodeRole::Candidate));
         if now.leads(node) && led.is_none_or(|led| led.term != now.term) {
-            self.steps.push(step(
-                StepKind::Leader,
-                format!("{node} became leader{}{indexes}", in_term(now)),
-            ));
+            // A leader that regains its quorum was not elected again.
+            let (kind, verb) = match has_led_term {
+                true => (StepKind::Status, "led again"),
+                false => (StepKind::Leader, "became leader"),
+            };
+            self.steps
+                .push(step(kind, format!("{node} {verb}{}{indexes}", in_term(now))));
         } else if led.is_some() && !now.leads(node) {
             self.steps
                 .push(step(StepKind::Status, format!("{node} no longer led{indexes}")));

@@ -145,6 +145,10 @@ impl<'a> ClusterView<'a> {
             .filter_map(|other| other.key.as_deref())
             .unique()
             .collect_vec();
+        story.extend(
+            self.dir
+                .and_then(|_| story::describe_late_election(&self.course, &subject)),
+        );
         if !keys.is_empty() {
             let more = (keys.len() > KEYS_MAX).then(|| plural(keys.len() - KEYS_MAX, "other key"));
             let named = keys.iter().take(KEYS_MAX).map(ToString::to_string).chain(more);

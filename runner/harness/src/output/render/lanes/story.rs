@@ -11,7 +11,7 @@ use tribunal_reports::{LaneNode, ProcessState, StepKind};
 
 use super::course::{ClusterCourse, Step};
 use super::links::SWITCH_NS;
-use super::{Subject, answered_ns};
+use super::{RECORDING_DELAY_NS, Subject, answered_ns};
 
 /// The number of sentences about elections, and about oddities.
 const ELECTIONS_MAX: usize = 3;
@@ -75,6 +75,19 @@ pub(super) fn tell(course: &ClusterCourse<'_>, subject: &Subject<'_>) -> Vec<Str
     let mut sentences = requests.chain(spread).chain(sentences).chain(conclusion).collect_vec();
     sentences.sort_by_key(|(time_ns, _)| *time_ns);
     sentences.into_iter().map(|(_, text)| text).collect()
+}
+
+/// Describes an election that was seen just after a response. Real nodes are polled, so it may have come before.
+pub(super) fn describe_late_election(course: &ClusterCourse<'_>, subject: &Subject<'_>) -> Option<String> {
+    let end_ns = *subject.period_ns().end();
+    let late_ns = end_ns + 1..=ended_ns(subject.culprit?).saturating_add(RECORDING_DELAY_NS);
+    let mut steps = course.steps.iter();
+    let step = steps.find(|step| step.kind == StepKind::Leader && late_ns.contains(&step.time_ns))?;
+    Some(format!(
+        "At {}, {}. Leaders are seen with a delay, so it may have led before the response.",
+        moment(step.time_ns),
+        step.text
+    ))
 }
 
 fn ended_ns(operation: &DrawnOperation) -> u64 {

@@ -192,6 +192,24 @@ fn response_and_conclusion_follow_an_election_during_the_request() {
 }
 
 #[test]
+fn leader_that_returns_within_its_term_is_not_elected_again() {
+    let samples = [(100, "leader 2 7 x"), (200, "follower 2 7 x"), (300, "leader 2 7 x")];
+    let samples = samples.map(|(ms, status)| sample(ms * MS, 1, status));
+    let records = Records {
+        events: &[],
+        faults: &[],
+        leaders: &[],
+        samples: &samples,
+        power_losses: &[],
+    };
+    let kinds = ClusterCourse::new(records, 3).steps.into_iter().map(|step| step.kind);
+    assert_eq!(
+        kinds.collect_vec(),
+        [StepKind::Leader, StepKind::Status, StepKind::Status]
+    );
+}
+
+#[test]
 fn clean_stop_is_not_called_a_kill() {
     let events = [1_500, 3_000].map(|ms| {
         Event::Node(NodeEvent {
