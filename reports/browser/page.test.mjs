@@ -509,14 +509,17 @@ testAtBothWidths(
     ];
     const claims = texts.flatMap((text) => patterns.flatMap((pattern) => [...text.matchAll(pattern)]));
     const elections = Map.groupBy(claims, ({ groups }) => `${groups.node}, term ${groups.term}`);
-    const repeated = [...elections].filter(([, said]) => said.length > 2);
-    assert.ok(repeated.length > 0);
-    for (const [leader, said] of repeated) {
-      const times = [...new Set(said.map(({ groups }) => groups.time))];
+    // Which elections the findings mention is up to the run. The timeline has only those of its report.
+    const { leaders } = JSON.parse(readFileSync(join(dirname(await demo), "report.json"), "utf8"));
+    const mentioned = leaders.map(({ node, term }) => `${node}, term ${term}`).filter((one) => elections.has(one));
+    assert.ok(mentioned.length > 0, texts.join("\n"));
+    for (const leader of mentioned) {
+      const times = [...new Set(elections.get(leader).map(({ groups }) => groups.time))];
       assert.equal(times.length, 1, `${leader}: ${times}`);
     }
 
-    const [leader, [{ groups }]] = repeated.at(-1);
+    const leader = mentioned.at(-1);
+    const [{ groups }] = elections.get(leader);
     await page.goto(`${page.url().split("#")[0]}#from=${Number(groups.time) + 0.002}&to=${Number(groups.time) + 0.01}`);
     await settle(page);
     await page.locator("#cluster .leads").last().scrollIntoViewIfNeeded();
