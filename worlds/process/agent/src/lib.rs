@@ -49,6 +49,7 @@ mod root;
 mod sandbox;
 mod serve;
 pub mod sockets;
+mod stacks;
 mod tree;
 mod user;
 mod vdso;
@@ -67,6 +68,7 @@ pub use mirror::{Changes, Mirror};
 pub use process::{Process, ProcessState, ThreadTimes};
 pub use root::ImageOptions;
 pub use serve::serve_embedded;
+pub use stacks::Activity;
 pub use tree::{Shape, Tree};
 pub use vdso::{IS_POSSIBLE as CAN_SKEW_CLOCKS, Skew};
 

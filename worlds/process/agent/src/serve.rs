@@ -25,6 +25,7 @@ use crate::keeper::KeeperTask;
 use crate::process::Process;
 use crate::remote::RemoteState;
 use crate::sandbox::Sandbox;
+use crate::stacks::Activity;
 use crate::tree::{Shape, Tree};
 use crate::user::UidGid;
 use crate::wire::{self, GREETING, Id, Order, Reply};
@@ -168,6 +169,14 @@ impl Agent {
                     tree.states()
                 });
                 Ok(Some(Reply::Processes(states.unwrap_or_default())))
+            }
+            Order::Observe(job, interval) => {
+                let processes = lock(&self.jobs).get(&job).map(Tree::program_processes);
+                let replies = self.replies.clone();
+                let observe = move || Activity::observe(&processes.unwrap_or_default(), interval);
+                // A fault must not wait for this.
+                thread::Builder::new().spawn(move || send_reply(&replies, id, Reply::Activity(observe())))?;
+                Ok(None)
             }
             Order::SkewClocks(job, skew) => clocks(job, &|tree| tree.skew_clocks(skew)),
             Order::RestoreClocks(job) => clocks(job, &Tree::restore_clocks),

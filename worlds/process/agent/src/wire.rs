@@ -11,10 +11,10 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::{Changes, Job, Listener, ProcessState, Skew};
+use crate::{Activity, Changes, Job, Listener, ProcessState, Skew};
 
 /// The line that an agent prints before its first message.
-pub const GREETING: &str = concat!("tribunal agent ", env!("CARGO_PKG_VERSION"), " protocol 4\n");
+pub const GREETING: &str = concat!("tribunal agent ", env!("CARGO_PKG_VERSION"), " protocol 5\n");
 
 /// The time without a message after which an agent on another machine kills everything that it started, and exits.
 pub const LEASE: Duration = Duration::from_secs(4);
@@ -53,6 +53,8 @@ pub enum Order {
     Signal(Id, i32),
     /// Lists the processes of a job. The reply is [`Reply::Processes`].
     Inspect(Id),
+    /// Reads the stacks of a job at both ends of an interval. The reply is [`Reply::Activity`].
+    Observe(Id, Duration),
     /// Skews the clocks of a job. The reply to all orders about clocks is [`Reply::Skewed`].
     SkewClocks(Id, Skew),
     /// Restores the clocks of a job.
@@ -128,6 +130,8 @@ pub enum Reply {
     },
     /// The living processes of a job.
     Processes(Vec<ProcessState>),
+    /// The stacks and the CPU use of a job.
+    Activity(Activity),
     /// The pids of the processes that have skewed clocks.
     Skewed(Vec<u32>),
 
