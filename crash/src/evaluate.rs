@@ -161,7 +161,7 @@ fn status_symptom(spec: &RunSpec, execution: &ExecutionRecord, evaluation: &Eval
     let stuck_follower = || {
         let wait_ns = execution.end_ns.saturating_sub(nanos(spec.checks.liveness_bound))..execution.end_ns;
         Some(Symptom {
-            starvation: execution.load.describe_cpu_starvation(&wait_ns),
+            starvation: execution.load.describe_cpu_starvation(&wait_ns).map(Box::from),
             ..find(BuiltInProperty::FollowersCatchUp)?
         })
     };

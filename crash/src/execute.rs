@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use tribunal_clients::BuiltInClient;
 use tribunal_history::NodeId;
 use tribunal_nemesis::{Nemesis, Target as _};
+use tribunal_reports::outage::IdleStacks;
 use tribunal_world_process::cluster::RecordedCluster;
 use tribunal_world_process::disk::{RecordingSettings, monotonic_ns};
 use tribunal_world_process::{ClusterTarget, ProcessWorld, ToolEnv, log_tail};
@@ -27,6 +28,7 @@ use tribunal_harness::config::nemesis::trigger_set::KILL;
 use tribunal_harness::config::spec::RunSpec;
 use tribunal_harness::config::variation::SettingsVariation;
 use tribunal_harness::config::{BoxClient, ClientContext, Node};
+use tribunal_harness::execution::inspection::inspect;
 use tribunal_harness::execution::tour::TourStatuses;
 use tribunal_harness::support::nanos;
 use tribunal_harness::support::threads::lock;
@@ -173,7 +175,7 @@ impl<'a> ClusterExecutor<'a> {
         let nodes = &session.nodes;
 
         let began_ns = monotonic_ns();
-        let ended = tokio::select! {
+        let mut ended = tokio::select! {
             biased;
             ended = self.watch_for_node_failure(&session) => ended,
             ended = script(&session) => ended,
@@ -181,6 +183,11 @@ impl<'a> ClusterExecutor<'a> {
         let mut execution = session.execution.take();
         execution.end_ns = monotonic_ns();
         execution.sampled = self.statuses.end(|| self.roles().replicas).map(Box::new);
+        if let Err(AbortReason::Store(symptom)) = &mut ended
+            && symptom.is_timeout
+        {
+            symptom.inspection = Some(Box::new(inspect(self.cluster.cluster(), &IdleStacks::default()).await));
+        }
         session.nemesis.lock().await.undo_all().await?;
 
         let symptom = match ended {
@@ -188,7 +195,7 @@ impl<'a> ClusterExecutor<'a> {
             Err(AbortReason::Store(mut symptom)) => {
                 if symptom.is_timeout {
                     let wait_ns = execution.end_ns.saturating_sub(nanos(patience))..execution.end_ns;
-                    symptom.starvation = execution.load.describe_cpu_starvation(&wait_ns);
+                    symptom.starvation = execution.load.describe_cpu_starvation(&wait_ns).map(Box::from);
                 }
                 Some(symptom)
             }

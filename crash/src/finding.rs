@@ -48,12 +48,21 @@ impl CrashFinding {
                 let when_exactly = if when == AFTER_A_CRASH { "after the crash" } else { when };
                 let sentence = text!("{when_exactly}, {}.", symptom.describe()).capitalized();
                 let mut finding = Finding::new(property, AnomalyClass::BrokenPromise, sentence);
-                finding.time_ns = history.last().map_or(0, Event::time_ns);
+                // An outage is placed at the first of the requests that have failed.
+                let since_success = history
+                    .iter()
+                    .rev()
+                    .take_while(|event| !matches!(event, Event::Ok(_) | Event::Phase(_)));
+                let onset = since_success.filter(|event| symptom.is_outage && matches!(event, Event::Invoke(_)));
+                finding.time_ns = onset.last().or(history.last()).map_or(0, Event::time_ns);
                 (format!("{} {when}", symptom.kind), finding)
             }
         };
         property.clone_into(&mut finding.property);
         finding.sentence += text!(" {explanation}");
+        if let Some((inspection, _)) = symptom.inspection.as_deref() {
+            inspection.add_to(&mut finding);
+        }
 
         Self {
             kind,

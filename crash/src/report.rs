@@ -147,6 +147,9 @@ fn save_finding(finding: &CrashFinding, directory: &Path) -> io::Result<()> {
         std::fs::create_dir_all(&directory)?;
         replace(&directory.join("log"), log.as_bytes())?;
     }
+    if let Some((_, stacks)) = finding.symptom.inspection.as_deref() {
+        replace(&directory.join("stacks.txt"), stacks.as_bytes())?;
+    }
     if let Some(saved) = &finding.saved {
         saved.save(directory)?;
     }

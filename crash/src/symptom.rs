@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tribunal_history::crash::NodeExit;
 use tribunal_history::{Finding, NodeId};
+use tribunal_reports::outage::Inspection;
 
 use tribunal_harness::checks::replica_dumps::NodeDumps;
 use tribunal_harness::output::describe_finding;
@@ -74,11 +75,13 @@ pub(super) struct Symptom {
     /// True if the nodes may only have been slow.
     pub is_timeout: bool,
     /// The overload of the machine that can explain such a timeout.
-    pub starvation: Option<String>,
+    pub starvation: Option<Box<str>>,
     /// The finding of a check of the history.
     pub finding: Option<Box<Finding>>,
     /// The contents of replicas that differ.
     pub dumps: Option<Box<NodeDumps>>,
+    /// What the nodes were doing at the end of a timeout, and the text of all their stacks.
+    pub inspection: Option<Box<(Inspection, String)>>,
 }
 
 impl Symptom {
@@ -94,6 +97,7 @@ impl Symptom {
             starvation: None,
             finding: None,
             dumps: None,
+            inspection: None,
         }
     }
 

@@ -33,6 +33,7 @@ mod majority_walk;
 mod models;
 mod monitoring;
 mod network;
+mod outages;
 mod own_store;
 mod ports;
 mod process_world;

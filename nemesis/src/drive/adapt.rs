@@ -208,8 +208,8 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
         } else {
             timing.failover_within = None;
             store.notice(&format!(
-                "no other node took over within {took:.0} s of {kind} {nodes}; raise timeouts.recovery to wait \
-                 longer, or use --fault-timing fixed"
+                "no other node took over within {took:.0} s of {kind} {nodes}; faults no longer wait for a \
+                 failover (if your store needs longer, raise timeouts.recovery)"
             ));
         }
     }

@@ -1,5 +1,6 @@
 //! The sentences around the picture of a finding.
 
+use tribunal_history::finding::Evidence;
 use tribunal_history::text::{grouped, plural};
 use tribunal_history::time::is_time;
 use tribunal_history::{AnomalyClass, DrawnOperation, Ending, Finding, NodeId, Report};
@@ -104,6 +105,7 @@ pub(super) fn footnote(finding: &Finding) -> String {
     let to = finding.minimised.to;
     let detected = format!("Detected at {}", words::moment(finding.time_ns));
     match finding.class {
+        _ if finding.evidence == Evidence::Outage => format!("The outage began at {}.", words::moment(finding.time_ns)),
         // Its context says how it was reduced.
         AnomalyClass::MembersDiffer if !finding.operations.is_empty() => String::new(),
         AnomalyClass::MembersDiffer => format!("{detected}, when the replicas were compared."),

@@ -1,10 +1,11 @@
-//! Findings for a node that crashed, and for a cluster that did not recover.
+//! Findings for a node that crashed, and for a cluster that did not serve.
 //!
 //! No operation has a wrong result in such a failure, so its evidence is elsewhere: in the fault before it, the errors
-//! of the clients, and the logs.
+//! of the clients, the logs, and the stacks of the nodes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::path::Path;
 
 use tribunal_history::crash::{NodeExit, stack_trace};
@@ -21,8 +22,14 @@ use crate::log_clues::is_routine;
 use crate::stored::without_code;
 use crate::words::{self, moment, plural};
 
+mod inspection;
+mod onset;
+mod stacks;
 mod stored;
 
+pub use self::inspection::{InspectedNode, Inspection};
+use self::onset::Onset;
+pub use self::stacks::IdleStacks;
 pub use self::stored::cause;
 
 const NO_CRASH: &str = "no-crash";
@@ -110,6 +117,16 @@ impl<'a> FailedRun<'a> {
         })
     }
 
+    /// Returns true if a node that had exited by itself was not ready at some time in this period.
+    pub fn has_crashed_node(&self, period_ns: &Range<u64>) -> bool {
+        let mut exits = self.node_events(NodeState::Exited);
+        exits.any(|exit| {
+            let mut returns = self.node_events(NodeState::Ready);
+            let ready = returns.find(|ready| ready.node == exit.node && ready.seq > exit.seq);
+            exit.time_ns < period_ns.end && ready.is_none_or(|ready| ready.time_ns > period_ns.start)
+        })
+    }
+
     /// Returns the finding for an exit, if the history has it.
     pub fn crash_finding(&self, exit: &NodeExit) -> Option<Finding> {
         let mut exits = self.node_events(NodeState::Exited);
@@ -124,7 +141,7 @@ impl<'a> FailedRun<'a> {
             moment(exit.time_ns),
             Text::quote(exit.detail.trim_end_matches('.'))
         );
-        let (mut finding, _) = self.build_finding(NO_CRASH, sentence, exit.time_ns, &[exit.node].into());
+        let mut finding = self.build_finding(NO_CRASH, sentence, exit.time_ns..u64::MAX, &[exit.node].into());
         finding.evidence = Evidence::Exit;
         finding.add_excerpt(
             &format!("The last output of {}", exit.node),
@@ -157,90 +174,85 @@ impl<'a> FailedRun<'a> {
         Vec::from(tail).join("\n")
     }
 
-    /// Returns the finding for a `property` of liveness that is violated as `detail` says, and the error that sets this outage apart from others: one
-    /// that keeps recurring in a log, or else the one that the clients got.
-    pub fn outage_finding(&self, property: &str, detail: &Text) -> (Finding, Option<String>) {
+    /// Returns the finding for a `property` of liveness that is violated during `proved_ns`, as `detail` says. Its time is
+    /// that at which the outage began.
+    ///
+    /// It also returns the error that sets this outage apart from others: one that keeps recurring in a log, or else the
+    /// one that the clients got.
+    pub fn outage_finding(
+        &self,
+        property: &str,
+        detail: &Text,
+        mut proved_ns: Range<u64>,
+        inspections: &[Inspection],
+    ) -> (Finding, Option<String>) {
         let healed_ns = self.events.iter().find_map(|event| match event {
             Event::Phase(event) if event.phase == Phase::Liveness => Some(event.time_ns),
             _ => None,
         });
-        let healed_ns = healed_ns.unwrap_or(0);
-
-        // A node may still serve reads while its writes fail, so each function counts separately.
-        let mut last_success: BTreeMap<(NodeId, &str), u64> = BTreeMap::new();
-        for operation in self
-            .operations
-            .iter()
-            .filter(|operation| operation.ending == Ending::Ok)
-        {
-            last_success.insert((operation.node, &operation.function), operation.invoked_ns);
+        let after_faults_ns = healed_ns.unwrap_or(u64::MAX)..u64::MAX;
+        let is_lasting = property == RECOVERY && proved_ns.start >= after_faults_ns.start;
+        if is_lasting {
+            // Nodes that had recovered from the other faults can only have failed after the final restart.
+            let starts = self.faults.iter().map(|fault| fault.start_ns);
+            proved_ns.start = starts
+                .filter(|ns| proved_ns.contains(ns))
+                .max()
+                .unwrap_or(proved_ns.start);
         }
-        let late = self
-            .operations
-            .iter()
-            .filter(|operation| operation.invoked_ns >= healed_ns);
-        let stuck = late.map(|operation| {
-            (
-                last_success
-                    .get(&(operation.node, &*operation.function))
-                    .copied()
-                    .unwrap_or(0),
-                operation.node,
-            )
-        });
-        let stuck = BTreeSet::from_iter(stuck.filter(|(success_ns, _)| *success_ns < healed_ns));
-        let began_ns = stuck
-            .last()
-            .map(|(success_ns, _)| *success_ns)
-            .filter(|ns| *ns > 0 && property == RECOVERY);
+        let onset = Onset::find(&self.operations, self.events, &proved_ns);
+        let began_ns = onset.as_ref().map_or(proved_ns.start, |onset| onset.time_ns);
 
         let mut sentence = match property {
             FOLLOWERS => text!("A majority did not take over: {detail}."),
-            _ => text!("The cluster did not recover after the faults: {detail}."),
+            RECOVERY => text!("The cluster did not recover after the faults: {detail}."),
+            _ => text!("The cluster stopped serving: {detail}."),
         };
-        if let Some(ns) = began_ns {
-            sentence += text!(" The outage began after {}.", moment(ns));
+        if onset.is_some() {
+            sentence += text!(" Requests failed from {} on.", moment(began_ns));
         }
 
-        // The fault that ends the last successful request is recorded just after it.
-        let first_failure = |ns| {
-            self.operations
-                .iter()
-                .filter(|one| one.invoked_ns > ns && stuck.iter().any(|(_, node)| *node == one.node))
-                .find(|one| one.ending != Ending::Ok)?
-                .completed_ns
-        };
-        // Nodes that had recovered from the other faults can only have failed after the final restart.
-        let restarted_ns = self.faults.iter().map(|fault| fault.start_ns).max();
-        let restarted_ns = restarted_ns.filter(|ns| *ns > healed_ns && stuck.is_empty() && property == RECOVERY);
-        let time_ns = began_ns.and_then(first_failure).or(restarted_ns).unwrap_or(healed_ns);
-        let (mut finding, returned) = self.build_finding(
-            property,
-            sentence,
-            time_ns,
-            &stuck.iter().map(|(_, node)| *node).collect(),
-        );
+        let nodes = onset.map(|onset| onset.nodes).unwrap_or_default();
+        let outage_ns = began_ns..if is_lasting { u64::MAX } else { proved_ns.end };
+        let mut finding = self.build_finding(property, sentence, outage_ns.clone(), &nodes);
+        if let Some(inspection) = Inspection::during(inspections, &(began_ns..proved_ns.end)) {
+            inspection.add_to(&mut finding);
+        }
 
         // One node can be damaged long before the cluster needs it, so any line counts that a healthy cluster did not log.
-        let healthy_until_ns = self.faults.first().map_or(u64::MAX, |fault| fault.start_ns);
-        let lines = self.recurring_lines(healthy_until_ns.min(began_ns.unwrap_or(healed_ns)), healed_ns);
-        let (lines, texts): (Vec<_>, Vec<_>) = lines.into_iter().unzip();
-        finding.add_excerpt(RECURRING, &lines);
+        let healthy_until_ns = self
+            .faults
+            .first()
+            .map_or(began_ns, |fault| fault.start_ns.min(began_ns));
+        let recurring = self.recurring_lines(healthy_until_ns, if is_lasting { &after_faults_ns } else { &outage_ns });
+        finding.add_excerpt(
+            RECURRING,
+            &Vec::from_iter(recurring.iter().map(|(line, _)| line.clone())),
+        );
 
-        let logged = texts.into_iter().next().filter(|text| is_cause(text));
-        let error = logged.or(returned.filter(|text| !is_routine(without_code(text))));
+        // A failover can be missed under any of several faults, and its ID must not depend on their errors.
+        let (logged, returned) = match property {
+            FOLLOWERS => (
+                self.recurring_lines(healthy_until_ns, &after_faults_ns),
+                self.most_common_error(&after_faults_ns, &BTreeSet::new()),
+            ),
+            _ => (recurring, self.most_common_error(&outage_ns, &nodes)),
+        };
+        let logged = logged.into_iter().next().map(|(_, text)| text);
+        let returned = returned.map(|(_, text)| text);
+        let error = (logged.filter(|text| is_cause(text))).or(returned.filter(|text| !is_routine(without_code(text))));
         (finding, error.map(|text| without_code(&text).to_owned()))
     }
 
-    /// Creates a finding with the fault before it, and the errors of the clients of `nodes` after it. Also returns the most
-    /// common of those.
+    /// Creates a finding at the start of a period, with the fault before it, and the errors of the clients of `nodes` in it.
     fn build_finding(
         &self,
         property: &str,
         sentence: Text,
-        time_ns: u64,
+        period_ns: Range<u64>,
         nodes: &BTreeSet<NodeId>,
-    ) -> (Finding, Option<String>) {
+    ) -> Finding {
+        let time_ns = period_ns.start;
         let before = self.faults.iter().filter(|fault| fault.start_ns <= time_ns);
         let mut context = match before.max_by_key(|fault| fault.start_ns) {
             Some(fault) => {
@@ -254,35 +266,35 @@ impl<'a> FailedRun<'a> {
             None => "No fault had been injected yet.".into(),
         };
 
-        let mut errors: BTreeMap<String, (u64, &str)> = BTreeMap::new();
-        let later = self
-            .operations
-            .iter()
-            .filter(|operation| operation.completed_ns >= Some(time_ns));
-        let later = later.filter(|operation| nodes.is_empty() || nodes.contains(&operation.node));
-        for cause in later.filter_map(|operation| operation.cause.as_ref()) {
-            errors.entry(log::kind(&cause.text)).or_insert((0, &cause.text)).0 += 1;
-        }
-        let common = errors
-            .into_values()
-            .max()
-            .map(|(count, text)| (count, clip_to_one_line(text)));
-        if let Some((count, text)) = &common {
-            context += text!(" {CLIENT_ERROR} ({}): {}", plural(*count, "time"), Text::quote(text));
+        if let Some((count, text)) = self.most_common_error(&period_ns, nodes) {
+            context += text!(" {CLIENT_ERROR} ({}): {}", plural(count, "time"), Text::quote(&text));
         }
 
-        let finding = Finding {
+        Finding {
             context,
             evidence: Evidence::Outage,
             time_ns,
             ..Finding::new(property, AnomalyClass::BrokenPromise, sentence)
-        };
-        (finding, common.map(|(_, text)| text))
+        }
     }
 
-    /// Returns the kinds of line that first appeared at `from_ns` or later, and still did well after the faults. Errors
+    /// Returns that error with its count. Without `nodes`, those of all count.
+    fn most_common_error(&self, period_ns: &Range<u64>, nodes: &BTreeSet<NodeId>) -> Option<(u64, String)> {
+        let mut errors: BTreeMap<String, (u64, &str)> = BTreeMap::new();
+        let ended = self.operations.iter().filter(|operation| {
+            operation.completed_ns.is_some_and(|ns| period_ns.contains(&ns))
+                && (nodes.is_empty() || nodes.contains(&operation.node))
+        });
+        for cause in ended.filter_map(|operation| operation.cause.as_ref()) {
+            errors.entry(log::kind(&cause.text)).or_insert((0, &cause.text)).0 += 1;
+        }
+        let (count, text) = errors.into_values().max()?;
+        Some((count, clip_to_one_line(text)))
+    }
+
+    /// Returns the kinds of line that first appeared at `from_ns` or later, and still did well into a period. Errors
     /// come first, and then the most frequent lines. Each has its description and its text.
-    fn recurring_lines(&self, from_ns: u64, healed_ns: u64) -> Vec<(String, String)> {
+    fn recurring_lines(&self, from_ns: u64, period_ns: &Range<u64>) -> Vec<(String, String)> {
         let start_ns = self
             .operations
             .iter()
@@ -293,9 +305,10 @@ impl<'a> FailedRun<'a> {
             .iter()
             .filter_map(|one| one.completed_ns)
             .max()
-            .unwrap_or(healed_ns)
-            .max(healed_ns);
-        let recent_ns = healed_ns + (end_ns - healed_ns) / 4;
+            .unwrap_or_default()
+            .min(period_ns.end)
+            .max(period_ns.start);
+        let recent_ns = period_ns.start + (end_ns - period_ns.start) / 4;
 
         let mut recurring = Vec::new();
         for node in BTreeSet::from_iter(self.node_events(NodeState::Started).map(|start| start.node)) {

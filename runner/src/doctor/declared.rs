@@ -51,6 +51,20 @@ impl SystemCheck<'_> {
             let result = repeat(recovery_timeout(&self.timeouts), attempt).await;
             self.report_result(result, "`holds` on each node");
         }
+
+        if self.file.has_key("stacks") {
+            let result = self.check_stacks().await;
+            self.report_result(result, "`stacks` on each node");
+        }
+    }
+
+    async fn check_stacks(&self) -> anyhow::Result<()> {
+        for node in self.cluster.nodes() {
+            if let Some(Err(error)) = self.cluster.run_stacks_command(node).await {
+                bail!("it failed on {node}: {error}");
+            }
+        }
+        Ok(())
     }
 
     async fn check_status_rules(&self, mut unmatched: BTreeSet<&str>) -> anyhow::Result<()> {

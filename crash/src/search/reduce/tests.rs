@@ -94,7 +94,7 @@ fn symptom(name: &str) -> Option<Symptom> {
         "recovers" => return None,
         "timeout" => timeout,
         "starved" => Symptom {
-            starvation: Some("busy".to_owned()),
+            starvation: Some("busy".into()),
             ..timeout
         },
         EXITS => Symptom::new(symptom::EXITS, "").into_outage(),

@@ -165,6 +165,7 @@ pub(crate) fn check_and_report(
         dir: dir.path(),
         events: &events,
         power_losses: &finished.seen.power_losses,
+        inspections: &finished.seen.inspections,
     });
     let mut rendered = results.render(
         policy,

@@ -1,4 +1,4 @@
-//! Measures the outages of a run, and checks them against `--max-outage`.
+//! Measures the outages of a run, and checks them against `--max-outage` and against the promise of a failover.
 //!
 //! An outage is a time during the faults in which no write was acknowledged. Reads do not end it, since a node without a
 //! quorum may still serve them.
@@ -8,16 +8,19 @@ use std::ops::Range;
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use tribunal_history::fault::FaultRole;
+use tribunal_history::fault::{Direction, FaultRole};
 use tribunal_history::report::FaultSummary;
 use tribunal_history::time::moment;
-use tribunal_history::{Completion, Event, FaultKind, NemesisAction, NodeId, NodeState, Phase, ProcessId, Value};
+use tribunal_history::{
+    Completion, Event, Fault, FaultKind, NemesisAction, NodeId, NodeState, Phase, ProcessId, Value,
+};
 use tribunal_nemesis::walk::is_walk;
 use tribunal_workload::{FunctionRoles, Role};
 
 use crate::checks::coverage::fault_name;
 use crate::checks::liveness::{describe_stall, make_inconclusive};
 use crate::checks::load::MachineLoad;
+use crate::checks::observations::FollowerProbeResult;
 use crate::support::nanos;
 use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty, measurement_property};
@@ -32,8 +35,8 @@ const ONSET: Duration = Duration::from_secs(1);
 /// because a long history is not held in memory.
 #[derive(Debug, Default)]
 pub struct WriteTimeline {
-    /// The time at which each open operation was invoked, and whether it writes.
-    open: BTreeMap<ProcessId, (u64, bool)>,
+    /// The time at which each open operation was invoked, and the node that got it if it writes.
+    open: BTreeMap<ProcessId, (u64, Option<NodeId>)>,
     first_write_ns: Option<u64>,
     /// The time since the last acknowledged write, while the workload runs.
     current: Option<Outage>,
@@ -45,6 +48,10 @@ struct Outage {
     span_ns: Range<u64>,
     /// True if a client was affected. Otherwise the workload may just have had nothing to write.
     is_noticed: bool,
+    /// The writes that have not succeeded, each with its time. Of those that end close together on a node, one is kept.
+    failed_writes: BTreeMap<NodeId, Vec<Range<u64>>>,
+    /// True if it has outlasted the workload.
+    is_unfinished: bool,
 }
 
 impl WriteTimeline {
@@ -52,27 +59,38 @@ impl WriteTimeline {
         let now = event.time_ns();
         match event {
             Event::Phase(event) => {
+                if let Some(outage) = &mut self.current {
+                    outage.is_unfinished = true;
+                }
                 self.end_outage();
                 self.current = (event.phase == Phase::Safety).then(|| Outage::starting_at(now));
             }
             Event::Invoke(invocation) => {
                 let role = roles.of(&invocation.function, &invocation.input);
                 if role != Role::WaitingRead {
-                    self.open.insert(invocation.process, (now, role.is_write()));
+                    let written = role.is_write().then_some(invocation.node);
+                    self.open.insert(invocation.process, (now, written));
                 }
                 self.extend_outage(now, false);
             }
             Event::Fail(end) | Event::Info(end) => {
-                self.open.remove(&end.process);
+                if let Some((invoked_ns, Some(node))) = self.open.remove(&end.process)
+                    && let Some(outage) = &mut self.current
+                {
+                    let failed = outage.failed_writes.entry(node).or_default();
+                    if failed.last().is_none_or(|last| now >= last.end + nanos(OUTAGE_MIN)) {
+                        failed.push(invoked_ns..now);
+                    }
+                }
                 self.extend_outage(now, true);
             }
             Event::Ok(end) => {
-                let Some((invoked_ns, is_write)) = self.open.remove(&end.process) else {
+                let Some((invoked_ns, written)) = self.open.remove(&end.process) else {
                     return;
                 };
                 let has_waited = |since_ns: u64| now.saturating_sub(since_ns) >= nanos(OUTAGE_MIN);
                 self.extend_outage(now, has_waited(invoked_ns));
-                if !is_write || !has_written(end) {
+                if written.is_none() || !has_written(end) {
                     return;
                 }
 
@@ -95,7 +113,7 @@ impl WriteTimeline {
         let observed_ns = 0..clients_stopped.map_or(u64::MAX, nanos);
         let outages = self.outages.iter().map(|outage| Outage {
             span_ns: overlap(&outage.span_ns, &observed_ns),
-            is_noticed: outage.is_noticed,
+            ..outage.clone()
         });
         Self {
             first_write_ns: self.first_write_ns,
@@ -148,6 +166,8 @@ impl Outage {
         Self {
             span_ns: time_ns..time_ns,
             is_noticed: false,
+            failed_writes: BTreeMap::new(),
+            is_unfinished: false,
         }
     }
 
@@ -205,6 +225,16 @@ pub(crate) struct AvailabilityCheck<'a> {
     pub load: &'a MachineLoad,
 }
 
+/// The clients that show whether a failover has happened.
+#[derive(Clone, Copy)]
+pub(crate) struct FailoverClients<'a> {
+    /// The members that serve clients.
+    pub serving: &'a [NodeId],
+    pub follow_leader: bool,
+    /// False if some were not served after the faults. That violation says more about an outage that never ended.
+    pub have_recovered: bool,
+}
+
 impl AvailabilityCheck<'_> {
     /// Returns the property itself, and the one that says whether a fault was long enough to test it.
     pub(crate) fn properties(&self, writes: &WriteTimeline) -> [Assessed; 2] {
@@ -213,9 +243,9 @@ impl AvailabilityCheck<'_> {
         let outages = writes.outages.iter().cartesian_product(&periods);
         let outages = outages.map(|(outage, period)| overlap(&outage.span_ns, period));
         let too_long = outages.filter(|span_ns| span_duration(span_ns) > self.limit);
-        // An outage that the machine cannot explain decides, however short it is.
+        // The earliest outage that the machine cannot explain decides. Later ones may follow from it.
         let explained = too_long.map(|span_ns| (self.overload_explanation(&span_ns), span_ns));
-        let worst = explained.max_by_key(|(explanation, span_ns)| (explanation.is_none(), span_duration(span_ns)));
+        let first = explained.min_by_key(|(explanation, span_ns)| (explanation.is_some(), span_ns.start));
 
         // A store that recovers only when the fault ends would pass any shorter fault.
         let outlasts = |span_ns: &Range<u64>| {
@@ -245,7 +275,7 @@ impl AvailabilityCheck<'_> {
             _ => format!("no fault on a minority lasted longer than {limit}; raise --time-limit or --nemesis-interval"),
         };
 
-        let mut available = BuiltInProperty::MaxOutage.property(match &worst {
+        let mut available = BuiltInProperty::MaxOutage.property(match &first {
             None => Assessment::pass_if_observed(
                 tests,
                 |faults| {
@@ -261,8 +291,10 @@ impl AvailabilityCheck<'_> {
                 describe_outage(span_ns, self.faults)
             )),
         });
-        if let Some((Some(explanation), _)) = worst {
-            make_inconclusive(&mut available, &explanation, "--max-outage");
+        match first {
+            Some((Some(explanation), _)) => make_inconclusive(&mut available, &explanation, "--max-outage"),
+            Some((None, span_ns)) => available.set_span_ns(span_ns),
+            None => {}
         }
 
         let exercised = Assessment::pass_if_observed(
@@ -308,10 +340,73 @@ impl AvailabilityCheck<'_> {
             describe_outage(span_ns, self.faults)
         );
         let mut property = BuiltInProperty::SlowLinks.property(Assessment::violated(sentence));
+        property.set_span_ns(span_ns.clone());
         if let Some(explanation) = self.overload_explanation(span_ns) {
             make_inconclusive(&mut property, &explanation, "--bandwidth");
         }
         property
+    }
+
+    /// Returns the outages in which a majority did not take over from the nodes of one fault, in order.
+    ///
+    /// Only a fault that leaves nothing of a minority counts. A node that can still send, or that is only slow, can keep a
+    /// correct store from electing a leader. And the clients must have tried: a write that was sent after the limit has to
+    /// fail on each of the `serving` nodes that are left, or on any node if the clients follow the leader.
+    pub(crate) fn missed_failovers(
+        &self,
+        writes: &WriteTimeline,
+        clients: FailoverClients<'_>,
+    ) -> Vec<FollowerProbeResult> {
+        let periods = self.minority_fault_periods();
+        let outages = writes.outages.iter();
+        let outages = outages.filter(|outage| span_duration(&outage.span_ns) > self.limit);
+        let outages = outages.filter(|outage| clients.have_recovered || !outage.is_unfinished);
+
+        let missed = outages.cartesian_product(self.faults).filter_map(|(outage, fault)| {
+            let during_ns = overlap(&outage.span_ns, &self.time_without_its_nodes(fault)?);
+            let spans = periods.iter().map(|period| overlap(&during_ns, period));
+            let span_ns = spans.max_by_key(span_duration)?;
+
+            let is_active = |other: &&FaultSummary| !overlap(&span_ns, &fault_span_ns(other)).is_empty();
+            let is_alone = self.faults.iter().filter(is_active).count() == 1;
+            let (cut_off, connected): (Vec<_>, Vec<_>) = clients
+                .serving
+                .iter()
+                .copied()
+                .partition(|node| fault.nodes.contains(node));
+
+            let is_late =
+                |write: &Range<u64>| write.start >= span_ns.start + nanos(self.limit) && write.end <= span_ns.end;
+            let has_failed = |node: &NodeId| outage.failed_writes.get(node).into_iter().flatten().any(is_late);
+            let were_tried = match clients.follow_leader {
+                true => clients.serving.iter().any(has_failed),
+                false => connected.iter().all(has_failed),
+            };
+            let is_minority = cut_off.len() == fault.nodes.len() && cut_off.len() < connected.len();
+            (is_alone && is_minority && were_tried).then_some(FollowerProbeResult::FailedUnderFault {
+                cut_off,
+                connected,
+                span_ns,
+            })
+        });
+        missed.collect()
+    }
+
+    /// Returns the time in which a fault is proved to have stopped its nodes, or cut them off in both directions.
+    fn time_without_its_nodes(&self, fault: &FaultSummary) -> Option<Range<u64>> {
+        let is_total = matches!(
+            fault.fault,
+            Fault::Kill { .. }
+                | Fault::Pause { .. }
+                | Fault::Split { .. }
+                | Fault::Isolate {
+                    direction: Direction::Both,
+                    ..
+                }
+        );
+        let is_proof = |event: &&Event| matches!(event, Event::Nemesis(event) if event.step == fault.step && event.action == NemesisAction::Effective);
+        let proof = is_total.then(|| self.events.iter().find(is_proof))??;
+        Some(proof.time_ns()..fault_span_ns(fault).end)
     }
 
     fn overload_explanation(&self, span_ns: &Range<u64>) -> Option<String> {
@@ -388,7 +483,7 @@ impl AvailabilityCheck<'_> {
 
 #[cfg(test)]
 mod tests {
-    use tribunal_history::{Fault, Invocation, NemesisEvent, Outcome, PhaseEvent, Schedule, Select, Seq};
+    use tribunal_history::{Invocation, NemesisEvent, Outcome, PhaseEvent, Schedule, Select, Seq};
 
     use super::*;
     use crate::checks::activity::ClientActivity;
@@ -494,6 +589,88 @@ mod tests {
         let events = history(3..7, &[(2..10, 1)]);
         assert_eq!(outcomes(&events, &busy_machine(Some(0.9)))[0], Unknown);
         assert_eq!(outcomes(&events, &busy_machine(Some(0.1)))[0], Fail);
+    }
+
+    /// Returns the seconds of the missed failovers. The clients use n1, which is faulty, unless `change` moves them.
+    fn missed_failovers(
+        mut events: Vec<Event>,
+        clients: FailoverClients<'_>,
+        change: impl FnMut(&mut Event),
+    ) -> Vec<(u64, u64)> {
+        events.iter_mut().for_each(change);
+        let check = AvailabilityCheck {
+            limit: Duration::from_secs(4),
+            members: 3,
+            events: &events,
+            faults: &tribunal_reports::fault_summaries(&events, 30 * SECOND),
+            load: &MachineLoad::default(),
+        };
+        let writes = ClientActivity::from_events(&events, &FunctionRoles::default()).outages;
+        let missed = check.missed_failovers(&writes, clients);
+        let spans = missed.iter().filter_map(FollowerProbeResult::outage);
+        spans
+            .map(|(_, span)| (span.start / SECOND, span.end / SECOND))
+            .collect()
+    }
+
+    const ROUTED: FailoverClients<'static> = FailoverClients {
+        serving: &[NodeId(1), NodeId(2), NodeId(3)],
+        follow_leader: true,
+        have_recovered: true,
+    };
+
+    #[test]
+    fn failover_is_missed_under_one_long_fault_on_a_minority() {
+        for (outage, pauses, expected) in [
+            (3..11, vec![(2..10, 1)], vec![(2, 10)]),
+            // The majority takes over in time, has no time, or is faulty itself.
+            (3..6, vec![(2..10, 1)], vec![]),
+            (3..11, vec![(2..5, 1), (6..9, 1)], vec![]),
+            (3..11, vec![(2..10, 2)], vec![]),
+            (3..11, vec![(2..10, 1), (2..10, 1)], vec![]),
+            (3..11, vec![], vec![]),
+        ] {
+            let found = missed_failovers(history(outage.clone(), &pauses), ROUTED, |_| ());
+            assert_eq!(found, expected, "{outage:?} {pauses:?}");
+        }
+
+        let unrecovered = FailoverClients {
+            have_recovered: false,
+            ..ROUTED
+        };
+        let until = |end| missed_failovers(history(3..end, &[(2..10, 1)]), unrecovered, |_| ());
+        assert_eq!([11, 20].map(until), [vec![(2, 10)], vec![]]);
+    }
+
+    #[test]
+    fn failover_is_not_required_under_a_one_way_cut() {
+        let under = |direction| {
+            missed_failovers(history(3..11, &[(2..10, 1)]), ROUTED, |event| {
+                if let Event::Nemesis(event) = event {
+                    let select = Select::All;
+                    event.fault = Fault::Isolate { select, direction };
+                    event.kind = event.fault.kind();
+                }
+            })
+        };
+        let directions = [Direction::Both, Direction::Inbound, Direction::Outbound];
+        assert_eq!(directions.map(under), [vec![(2, 10)], vec![], vec![]]);
+    }
+
+    #[test]
+    fn missed_failover_needs_a_late_write_on_each_connected_node() {
+        let pinned = FailoverClients {
+            follow_leader: false,
+            ..ROUTED
+        };
+        let with_clients_on = |nodes: u64| {
+            missed_failovers(history(3..11, &[(2..10, 1)]), pinned, |event| {
+                if let Event::Invoke(invocation) = event {
+                    invocation.node = NodeId(1 + (invocation.time_ns / SECOND % nodes) as u16);
+                }
+            })
+        };
+        assert_eq!([1, 2, 3].map(with_clients_on), [vec![], vec![], vec![(2, 10)]]);
     }
 
     #[test]

@@ -10,12 +10,12 @@ use tribunal_history::text::listed;
 use tribunal_history::time::moment;
 use tribunal_history::{CauseCode, Operation, Text, text};
 use tribunal_history::{Event, Incarnation, NodeId, NodeState, Outcome, Phase};
+use tribunal_reports::outage::Inspection;
 use tribunal_workload::{Obstacle, progress_property};
 
 use super::observations::FollowerProbeResult;
 use crate::checks::load::{MachineLoad, format_percent};
 use crate::checks::observations::Observations;
-use crate::support::nanos;
 use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty, Cause};
 
@@ -215,7 +215,6 @@ pub(crate) fn follower_liveness_property(
     events: &[Event],
     load: &MachineLoad,
 ) -> Assessed {
-    let mut span_ns = liveness_span_ns(events);
     let assessment = match probe {
         FollowerProbeResult::Bypassed { nodes } => Assessment::untested(format!(
             "the clients of {} were served while their node was down; connect them only to {{client}}",
@@ -224,19 +223,18 @@ pub(crate) fn follower_liveness_property(
         FollowerProbeResult::Skipped { followers, reason } => {
             Assessment::untested(format!("{} acknowledged no write; {reason}", listed(followers)))
         }
-        FollowerProbeResult::Failed { paused, running } => Assessment::violated(text!(
+        FollowerProbeResult::Failed { paused, running, .. } => Assessment::violated(text!(
             "with {} paused, {} did not complete a write and a read within {:.0} s",
             Text::listed(paused),
             Text::listed(running),
             bound.as_secs_f64()
         )),
         FollowerProbeResult::NoFailover { reason } => Assessment::untested(*reason),
-        FollowerProbeResult::FailedInWalk {
+        FollowerProbeResult::FailedUnderFault {
             cut_off,
             connected,
-            began_ns,
+            span_ns,
         } => {
-            span_ns = *began_ns..began_ns + nanos(bound);
             let situation = match cut_off.is_empty() {
                 true => "all nodes connected".into(),
                 false => text!("{} cut off or down", Text::listed(cut_off)),
@@ -245,7 +243,7 @@ pub(crate) fn follower_liveness_property(
                 "with {situation}, {} did not acknowledge a write within {:.0} s, from {} on",
                 Text::listed(connected),
                 bound.as_secs_f64(),
-                moment(*began_ns)
+                moment(span_ns.start)
             ))
         }
         FollowerProbeResult::Passed { followers } => Assessment::from_observation_count(
@@ -253,19 +251,13 @@ pub(crate) fn follower_liveness_property(
             format!("a write succeeded while a majority needed {}", listed(followers)),
         ),
     };
-    let of_majority = match probe {
-        FollowerProbeResult::Failed { running: nodes, .. }
-        | FollowerProbeResult::FailedInWalk { connected: nodes, .. } => Some(load.of_nodes(nodes)),
-        _ => None,
-    };
-    inconclusive_if_machine_slow(
-        BuiltInProperty::Followers.property(assessment),
-        span_ns,
-        bound,
-        seen,
-        events,
-        of_majority.as_ref().unwrap_or(load),
-    )
+    let property = BuiltInProperty::Followers.property(assessment);
+    match probe.outage() {
+        Some((majority, span_ns)) => {
+            inconclusive_if_machine_slow(property, span_ns.clone(), bound, seen, events, &load.of_nodes(majority))
+        }
+        None => property,
+    }
 }
 
 fn liveness_span_ns(events: &[Event]) -> Range<u64> {
@@ -279,7 +271,7 @@ fn start_of_phase(events: &[Event], is_wanted: impl Fn(Phase) -> bool) -> u64 {
     phases.next().map_or(u64::MAX, Event::time_ns)
 }
 
-/// Makes a missed bound inconclusive if the machine can explain it.
+/// Notes the time in which a bound was missed, and makes that inconclusive if the machine can explain it.
 pub(super) fn inconclusive_if_machine_slow(
     mut property: Assessed,
     span_ns: Range<u64>,
@@ -288,6 +280,8 @@ pub(super) fn inconclusive_if_machine_slow(
     events: &[Event],
     load: &MachineLoad,
 ) -> Assessed {
+    property.set_span_ns(span_ns.clone());
+
     // No load explains why a node that has crashed does not serve.
     if property.verdict() != Outcome::Fail || !seen.unexpected_exits.is_empty() {
         return property;
@@ -298,6 +292,9 @@ pub(super) fn inconclusive_if_machine_slow(
     let explanation = stall.or_else(|| load.describe_cpu_starvation(&span_ns));
     if let Some(explanation) = explanation.or_else(|| describe_slow_start(events, bound)) {
         make_inconclusive(&mut property, &explanation, "--liveness-bound");
+        if let Some(inspection) = Inspection::during(&seen.inspections, &span_ns) {
+            property.add_to_note(inspection.describe_briefly());
+        }
     } else if let Some(spinning) = load.describe_spinning(&span_ns) {
         property.add_to_note(format!("; {spinning}"));
     } else if let Some((_, share)) = load

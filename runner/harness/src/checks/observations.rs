@@ -14,6 +14,7 @@ use tribunal_history::crash::NodeExit;
 use tribunal_history::text::listed;
 use tribunal_history::{Event, Finding, NodeId, Phase, Text, Value};
 use tribunal_reports::grouped;
+use tribunal_reports::outage::Inspection;
 #[cfg(feature = "bundled")]
 use tribunal_reports::plural;
 use tribunal_workload::{NodeProgress, NodeReads};
@@ -117,6 +118,8 @@ pub struct Observations {
     /// True if all nodes were restarted at the end.
     pub has_final_restart: bool,
     pub statuses: StatusLog,
+    /// What the nodes were doing whenever the cluster was late.
+    pub inspections: Vec<Inspection>,
     /// The latest moves of the walks, each with its time in the history.
     pub walk_moves: Vec<(u64, Move)>,
     pub walk_openings: Vec<String>,
@@ -162,19 +165,40 @@ pub enum FollowerProbeResult {
     Failed {
         paused: Vec<NodeId>,
         running: Vec<NodeId>,
+        span_ns: Range<u64>,
     },
     /// The clients do not show which nodes are followers, and the run could not disable each in turn.
     NoFailover {
         reason: &'static str,
     },
-    FailedInWalk {
+    /// A majority did not serve under a move of a walk, or under a fault of the schedule.
+    FailedUnderFault {
         cut_off: Vec<NodeId>,
         connected: Vec<NodeId>,
-        began_ns: u64,
+        span_ns: Range<u64>,
     },
     Passed {
         followers: Vec<NodeId>,
     },
+}
+
+impl FollowerProbeResult {
+    /// Returns the nodes that should have served, and the time in which they did not.
+    pub(super) fn outage(&self) -> Option<(&[NodeId], &Range<u64>)> {
+        match self {
+            Self::Failed {
+                running: nodes,
+                span_ns,
+                ..
+            }
+            | Self::FailedUnderFault {
+                connected: nodes,
+                span_ns,
+                ..
+            } => Some((nodes.as_slice(), span_ns)),
+            _ => None,
+        }
+    }
 }
 
 /// A task of the system under test that panicked or acted after its node's death.

@@ -7,13 +7,14 @@ use tribunal_history::text::plural;
 use tribunal_history::{FaultKind, Outcome, Phase, Schedule};
 use tribunal_nemesis::Coverage;
 
-use super::availability::AvailabilityCheck;
+use super::availability::{AvailabilityCheck, FailoverClients};
 use super::coverage::{RunCoverage, fault_name};
 use super::evidence::Snapshots;
 use super::history::CheckedHistory;
 use super::liveness;
 use super::load::MachineLoad;
 use super::observations::{self, FollowerProbeResult, Observations};
+use crate::config::capabilities::Leadership;
 use crate::config::planted;
 use crate::config::resolve::slow_links;
 use crate::config::spec::RunSpec;
@@ -170,21 +171,6 @@ impl<'a> LiveRun<'a> {
             return;
         }
 
-        let bypassed = &checked.activity.bypassed;
-        let bypassed =
-            (spec.system.has_configured_client() && !bypassed.is_empty()).then(|| FollowerProbeResult::Bypassed {
-                nodes: bypassed.iter().copied().collect(),
-            });
-        let probe = self.run.seen.followers.as_ref().or(bypassed.as_ref());
-        properties.extend(
-            probe.map(|probe| liveness::follower_liveness_property(spec.failover_bound(), probe, seen, events, load)),
-        );
-
-        properties.extend(super::operations::properties(self.run, faults, events));
-        properties.extend(super::partial_partitions::properties(self.run, events));
-        properties.extend(super::skipped_claims::properties(spec));
-        properties.extend(super::skipped_claims::unused_property(spec, faults));
-
         let outages = &checked.activity.outages.until(self.run.seen.clients_stopped);
         let availability_check = |limit| AvailabilityCheck {
             limit,
@@ -193,6 +179,37 @@ impl<'a> LiveRun<'a> {
             faults,
             load,
         };
+
+        let bypassed = &checked.activity.bypassed;
+        let bypassed =
+            (spec.system.has_configured_client() && !bypassed.is_empty()).then(|| FollowerProbeResult::Bypassed {
+                nodes: bypassed.iter().copied().collect(),
+            });
+        let clients = FailoverClients {
+            serving: &seen.members,
+            follow_leader: spec.system.routes_to_leader(),
+            have_recovered: !seen.has_unrecovered_node(),
+        };
+        let missed = match self.run.requires_failover_under_faults() {
+            true => availability_check(spec.failover_bound()).missed_failovers(outages, clients),
+            false => Vec::new(),
+        };
+
+        // The earliest violation decides. One that the machine can explain still outranks a probe that has passed.
+        let results = missed.iter().chain(seen.followers.as_ref().or(bypassed.as_ref()));
+        let results =
+            results.map(|one| liveness::follower_liveness_property(spec.failover_bound(), one, seen, events, load));
+        properties.extend(results.min_by_key(|one| match one.span_ns() {
+            Some(span_ns) => (0, span_ns.start),
+            None if one.verdict() == Outcome::Unknown => (1, 0),
+            None => (2, 0),
+        }));
+
+        properties.extend(super::operations::properties(self.run, faults, events));
+        properties.extend(super::partial_partitions::properties(self.run, events));
+        properties.extend(super::skipped_claims::properties(spec));
+        properties.extend(super::skipped_claims::unused_property(spec, faults));
+
         if let Some(limit) = slow_links::outage_bound(spec) {
             let progress = availability_check(limit).slow_links_property(outages);
             if progress.verdict() == Outcome::Vacuous {
@@ -206,6 +223,16 @@ impl<'a> LiveRun<'a> {
 }
 
 impl FinishedRun<'_> {
+    /// `--max-outage` has a property of its own, and a crash explains an outage better.
+    fn requires_failover_under_faults(self) -> bool {
+        let Self { spec, seen, .. } = self;
+        (spec.system.promises_failover() || spec.system.leadership == Leadership::Elected)
+            && spec.clients.workload.profile().checks_liveness
+            && spec.config.max_outage.is_none()
+            && !spec.kind.is_simulated()
+            && seen.unexpected_exits.is_empty()
+    }
+
     fn final_reads_property(self, checked: &CheckedHistory<'_>) -> Assessed {
         let profile = self.spec.clients.workload.profile();
         let served = checked.activity.serving_nodes(Phase::FinalReads);

@@ -274,6 +274,7 @@ fn untested_followers_are_named_without_failing_the_run() {
         FollowerProbeResult::Failed {
             paused: vec![NodeId(1)],
             running: followers(),
+            span_ns: 0..1,
         },
         FollowerProbeResult::Skipped {
             followers: followers(),

@@ -1,5 +1,7 @@
 //! A property with its assessment. The output layer renders it as a [`Property`].
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 use tribunal_history::{Outcome, Property, PropertyClass};
 
@@ -111,6 +113,17 @@ impl Assessed {
 
     pub fn quote(&self) -> Option<&str> {
         self.violation()?.quote.as_deref()
+    }
+
+    /// Returns the time in which a violation of a time limit was shown.
+    pub(crate) fn span_ns(&self) -> Option<Range<u64>> {
+        self.violation()?.span_ns.clone()
+    }
+
+    pub(crate) fn set_span_ns(&mut self, span_ns: Range<u64>) {
+        if let Conclusion::Violated(violation) = &mut self.assessment.conclusion {
+            violation.span_ns = Some(span_ns);
+        }
     }
 
     pub fn note(&self) -> &Note {

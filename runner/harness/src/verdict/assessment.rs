@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::num::NonZeroU64;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use tribunal_history::{Outcome, PropertyClass, Text};
@@ -63,6 +64,9 @@ pub(super) struct Violation {
     /// The system's or the user's own words about it.
     #[serde(skip)]
     pub quote: Option<String>,
+    /// The time in which it was shown, if it has missed a time limit.
+    #[serde(skip)]
+    pub span_ns: Option<Range<u64>>,
 }
 
 /// Something that was not tested.

@@ -20,6 +20,7 @@
 pub mod observer;
 
 mod data_files;
+mod inspect;
 mod recorded;
 mod startup;
 pub(crate) mod world;
@@ -39,6 +40,7 @@ use tribunal_history::{MemberId, NodeId};
 use tribunal_world::operator::Membership;
 use tribunal_world::recorder::ClusterRecorder;
 
+pub use self::inspect::NodeInsight;
 pub use self::recorded::RecordedCluster;
 use crate::clients::client::TonicClient;
 use crate::clients::factory::ClientFactory;

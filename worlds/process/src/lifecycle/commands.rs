@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -88,6 +89,7 @@ pub(crate) struct CommandRunner {
     spawner: Arc<Spawner>,
     /// The first fatal error of a command or a client. It ends the start of the cluster early.
     pub(crate) fatal: OnceLock<FatalError>,
+    ignores_fatal_errors: AtomicBool,
 }
 
 impl CommandRunner {
@@ -96,6 +98,7 @@ impl CommandRunner {
             launcher,
             spawner,
             fatal: OnceLock::new(),
+            ignores_fatal_errors: AtomicBool::new(false),
         }
     }
 
@@ -181,7 +184,16 @@ impl CommandRunner {
         Err(error)
     }
 
+    /// Makes no error fatal until the result is dropped. A probe that the run needs fails again afterward.
+    pub(crate) fn ignore_fatal_errors(&self) -> impl Sized {
+        self.ignores_fatal_errors.store(true, Ordering::SeqCst);
+        std::mem::DropGuard::new(&self.ignores_fatal_errors, |flag| flag.store(false, Ordering::SeqCst))
+    }
+
     pub(crate) fn set_fatal(&self, node: NodeId, error: &impl ToString, log: PathBuf) {
+        if self.ignores_fatal_errors.load(Ordering::SeqCst) {
+            return;
+        }
         self.fatal.get_or_init(|| FatalError {
             node,
             reason: error.to_string(),

@@ -57,7 +57,7 @@ impl NodeStatus {
         self.leader == Some(self.member)
     }
 
-    pub(super) fn to_status(&self) -> Status {
+    pub(crate) fn to_status(&self) -> Status {
         let mut status = Status::default();
         status.role = self.leader.map(|_| match self.leads() {
             true => NodeRole::Leader,

@@ -194,17 +194,20 @@ async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observatio
             phases.load = Some(Arc::clone(&world.load));
             phases.cluster = Some(cluster);
 
-            // The tour never completes, so the phases alone decide when the run ends.
+            // The tour and the inspector never complete, so the phases alone decide when the run ends.
             let tour = async {
                 if let Some(triggers) = &triggers {
                     triggers.run_tour(run, cluster, &world.load).await;
                 }
                 std::future::pending().await
             };
+            let mut inspections = Vec::new();
             tokio::select! {
                 () = phases.run(run.schedule, seen) => {}
+                () = phases.inspector.run(run, cluster, &mut inspections) => {}
                 never = tour => never,
             }
+            seen.inspections = inspections;
         }
         Err(error) => {
             seen.harness_errors.push(error.to_string());

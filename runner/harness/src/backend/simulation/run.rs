@@ -20,6 +20,7 @@ use crate::checks::history::CheckedHistory;
 use crate::checks::load::MachineLoad;
 use crate::checks::observations::{FaultyCode, Observations};
 use crate::checks::run::FinishedRun;
+use crate::execution::inspection::Inspector;
 use crate::execution::phases::{PhaseRunner, partial_partitions};
 use crate::execution::recorder::{ClosedRecording, Recorder};
 use crate::execution::{Progress, Quiet, Stage};
@@ -240,6 +241,7 @@ fn simulate(
                 let phases = PhaseRunner {
                     load: None,
                     cluster: None,
+                    inspector: Inspector::default(),
                     spec,
                     world: &world,
                     recorder,

@@ -90,7 +90,7 @@ impl StuckFollower {
             self.describe()
         );
         Finding {
-            time_ns: self.follower.time_ns,
+            time_ns: self.since_ns,
             ..Finding::new(
                 BuiltInProperty::FollowersCatchUp.id(),
                 AnomalyClass::BrokenPromise,

@@ -16,6 +16,7 @@ use tribunal_world::World;
 use super::{PhaseRunner, RunWorker};
 use crate::checks::status::{CatchUpGap, StuckFollower};
 use crate::config::spec::RunSpec;
+use crate::execution::inspection::Expectation;
 use crate::execution::recorder::Recorder;
 use crate::support::nanos;
 
@@ -132,6 +133,7 @@ impl<W: World> PhaseRunner<'_, W> {
         let Some(mut wait) = self.start_catch_up_wait() else {
             return;
         };
+        let _expected = self.inspector.expect(Expectation::End, self.recorder);
         let leader = wait.leader.node;
         let mut writer = clients.iter_mut().find(|worker| worker.client.node() == leader);
 

@@ -15,6 +15,7 @@ use tribunal_world::World;
 use super::{CATCH_UP_TIME, PhaseRunner, RunNemesis, RunWorker};
 use crate::checks::observations::{FollowerProbeResult, Observations};
 use crate::config::nemesis::trigger_set::PAUSE;
+use crate::execution::inspection::Expectation;
 use crate::support::nanos;
 
 impl<W: World> PhaseRunner<'_, W> {
@@ -33,13 +34,12 @@ impl<W: World> PhaseRunner<'_, W> {
         let mut connected = self.world.nodes();
         connected.retain(|node| !cut_off.contains(node));
         let began_ns = nanos(began.saturating_sub(self.recorder.start_time()));
-        (!cut_off.is_empty() || !seen.has_unrecovered_node() && walk.unrecovered.is_none()).then_some(
-            FollowerProbeResult::FailedInWalk {
-                cut_off,
-                connected,
-                began_ns,
-            },
-        )
+        let has_recovered = !seen.has_unrecovered_node() && walk.unrecovered.is_none();
+        (!cut_off.is_empty() || has_recovered).then_some(FollowerProbeResult::FailedUnderFault {
+            cut_off,
+            connected,
+            span_ns: began_ns..began_ns + nanos(self.spec.failover_bound()),
+        })
     }
 
     /// `clients` have each been served, and the cluster has already done without the `dispensable` nodes. Returns `None` if
@@ -89,9 +89,8 @@ impl<W: World> PhaseRunner<'_, W> {
             let Some(worker) = clients.get_mut(index.unwrap_or(0)) else {
                 return Ok(None);
             };
-            if !self.serves_with_nodes_paused(nemesis, paused, worker).await? {
-                let paused = paused.to_vec();
-                return Ok((!self.is_stopped()).then_some(FollowerProbeResult::Failed { paused, running }));
+            if let Some(failure) = self.try_with_nodes_paused(nemesis, paused, &running, worker).await? {
+                return Ok((!self.is_stopped()).then_some(failure));
             }
         }
         Ok(Some(FollowerProbeResult::Passed { followers: nodes }))
@@ -118,12 +117,14 @@ impl<W: World> PhaseRunner<'_, W> {
         while !untested.is_empty() {
             self.watch().pause(CATCH_UP_TIME).await;
             let (paused, running) = split_off_leader_minority(&nodes, worker.serving_node(), &untested);
-            let has_served = self.serves_with_nodes_paused(nemesis, &paused, &mut worker).await?;
+            let failure = self
+                .try_with_nodes_paused(nemesis, &paused, &running, &mut worker)
+                .await?;
             if self.is_stopped() {
                 return Ok(None);
             }
-            if !has_served {
-                return Ok(Some(FollowerProbeResult::Failed { paused, running }));
+            if failure.is_some() {
+                return Ok(failure);
             }
             untested.retain(|node| !running.contains(node) && *node != worker.serving_node());
         }
@@ -149,19 +150,29 @@ impl<W: World> PhaseRunner<'_, W> {
         }
     }
 
-    /// Returns true if a write and a read succeed while these nodes are paused.
-    async fn serves_with_nodes_paused(
+    /// Returns a failure unless a write and a read succeed while these nodes are paused.
+    async fn try_with_nodes_paused(
         &self,
         nemesis: &mut RunNemesis<W>,
         paused: &[NodeId],
+        running: &[NodeId],
         worker: &mut RunWorker<W>,
-    ) -> Result<bool, FaultError> {
+    ) -> Result<Option<FollowerProbeResult>, FaultError> {
         let pause = nemesis
             .inject(PlacedFault::on(PAUSE, paused).in_probe(), &self.watch())
             .await?;
+
+        let _expected = self.inspector.expect(Expectation::End, self.recorder);
+        let began_ns = nanos(self.recorder.elapsed());
         let progress = tribunal_workload::liveness(worker, self.spec.failover_bound()).await;
+        let span_ns = began_ns..nanos(self.recorder.elapsed());
+
         nemesis.undo(&pause).await?;
-        Ok(progress.read_after.is_some())
+        Ok(progress.read_after.is_none().then(|| FollowerProbeResult::Failed {
+            paused: paused.to_vec(),
+            running: running.to_vec(),
+            span_ns,
+        }))
     }
 }
 

@@ -50,6 +50,7 @@ use crate::config::capabilities::ReplicaComparison;
 use crate::config::spec::RunSpec;
 use crate::execution::bursts::LoadControl;
 use crate::execution::first_requests::{FirstRequests, SetupError};
+use crate::execution::inspection::{Expectation, Inspector};
 use crate::execution::recorder::Recorder;
 use crate::execution::{ActiveRun, Progress, Stage};
 use crate::support::nanos;
@@ -84,6 +85,7 @@ pub(crate) struct PhaseRunner<'a, W> {
     pub load: Option<Arc<LoadControl>>,
     /// The cluster, if it consists of processes that may have a command to dump their data.
     pub cluster: Option<&'a Cluster>,
+    pub inspector: Inspector,
 }
 
 impl<'a, W: World> PhaseRunner<'a, W> {
@@ -97,6 +99,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             progress: run.progress,
             load: Some(Arc::new(LoadControl::new(run.spec, run.recorder))),
             cluster: None,
+            inspector: Inspector::default(),
         }
     }
 
@@ -467,6 +470,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             .collect();
         self.start_clients(&mut clients).await;
 
+        let _expected = self.inspector.expect(Expectation::End, self.recorder);
         let tasks = (first..).zip(clients);
         let tasks = tasks
             .map(|(number, worker)| self.world.spawn(number, task(worker)))

@@ -19,6 +19,7 @@ use crate::checks::observations::Observations;
 use crate::config::capabilities::ReplicaComparison;
 use crate::execution::Stage;
 use crate::execution::bursts::LoadControl;
+use crate::execution::inspection::Expectation;
 use crate::execution::timing::RunObserver;
 use crate::support::nanos;
 
@@ -39,6 +40,9 @@ impl<W: World> PhaseRunner<'_, W> {
         schedule: &Schedule,
         seen: &mut Observations,
     ) -> SafetyPhase {
+        self.inspector.read_idle_stacks(self.cluster).await;
+        let _expected = self.inspector.expect(Expectation::Writes, self.recorder);
+
         self.progress.stage(Stage::Safety);
         self.begin_phase(Phase::Safety);
         if let Some(first) = clients.first_mut() {

@@ -13,6 +13,7 @@ use itertools::Itertools as _;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Event, Finding, Property, Report, Text};
 use tribunal_reports::log_clues::{self, Warnings};
+use tribunal_reports::outage::Inspection;
 use tribunal_reports::{EXCEPTIONS_PROPERTY, EXCEPTIONS_TITLE, VERSION_PROPERTY};
 use tribunal_world_process::cluster::PowerLoss;
 use tribunal_world_process::system::file::SystemFile;
@@ -57,6 +58,7 @@ pub struct RealNodes<'a> {
     pub dir: &'a Path,
     pub events: &'a [Event],
     pub power_losses: &'a [PowerLoss],
+    pub inspections: &'a [Inspection],
 }
 
 /// The findings of a report.

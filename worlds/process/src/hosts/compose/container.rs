@@ -21,10 +21,13 @@ use tribunal_history::{FaultKind, NodeId};
 
 use super::error::{ComposeError, EngineError};
 use super::{Project, engine};
-use crate::hosts::host::{ClockChange, CommandLimits, CommandOutput, Host, Job, ProcessState, RunningProgram};
+use crate::hosts::host::{
+    Activity, ClockChange, CommandLimits, CommandOutput, Host, Job, ProcessState, RunningProgram,
+};
 use crate::hosts::network::{Dialer, SharedNetwork};
 use crate::support::children::{ExitStatus, Process};
 use crate::support::error::WorldError;
+use crate::support::harness::Harness;
 
 /// Interval between checks whether the container has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -213,6 +216,17 @@ impl RunningProgram for Incarnation {
                 }
             }
             Ok(states)
+        })
+    }
+
+    fn observe(&self, interval: Duration) -> BoxFuture<'_, Option<Activity>> {
+        Box::pin(async move {
+            let root = self.root()?;
+            let observe = move || Activity::observe(&[vec![root], root.descendants()].concat(), interval);
+            Harness::current()
+                .spawn_blocking("the stacks of a container", observe)
+                .await
+                .ok()
         })
     }
 

@@ -490,6 +490,18 @@ impl RunningProgram for AgentProgram {
         })
     }
 
+    fn observe(&self, interval: Duration) -> BoxFuture<'_, Option<super::Activity>> {
+        let (_, reply) = self
+            .connection
+            .call_async(Order::Observe(self.id, interval), REPLY_TIMEOUT);
+        Box::pin(async {
+            match reply.await? {
+                Reply::Activity(activity) => Some(activity),
+                _ => None,
+            }
+        })
+    }
+
     fn clocks(&self, change: ClockChange) -> BoxFuture<'_, io::Result<Vec<u32>>> {
         let order = match change {
             ClockChange::Skew(ClockEffect::Drift { ppm }) => Order::SkewClocks(self.id, Skew::Drift(ppm)),

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use nix::sys::signal::Signal;
-pub(crate) use tribunal_agent::{Job, Listener, ProcessState};
+pub(crate) use tribunal_agent::{Activity, Job, Listener, ProcessState};
 use tribunal_history::{ClockEffect, FaultKind, NodeId};
 
 pub(crate) use self::connection::{Connection, describe_unexpected_reply};
@@ -107,6 +107,9 @@ pub(crate) trait RunningProgram: fmt::Debug + Send + Sync {
 
     /// Returns the living processes.
     fn processes(&self) -> BoxFuture<'_, io::Result<Vec<ProcessState>>>;
+
+    /// Returns the stacks at both ends of an interval, and the CPU use in between. The host may fail to respond.
+    fn observe(&self, interval: Duration) -> BoxFuture<'_, Option<Activity>>;
 
     /// Changes the clocks of every process, and returns the pids of those whose clocks are skewed afterwards.
     fn clocks(&self, change: ClockChange) -> BoxFuture<'_, io::Result<Vec<u32>>>;

@@ -93,6 +93,9 @@ pub struct Document {
     /// A command that prints the data of one node, one element or key per line, or `@client`. The outputs
     /// are compared after restarts, during a walk and at the end.
     holds: Option<Spanned<Words>>,
+    /// A command that prints the stacks of a node and leaves it running. It runs once before the faults, and again during
+    /// an outage. Without it, Tribunal reads the stacks of Go, Java and Python itself.
+    stacks: Option<Spanned<Words>>,
     /// A command that exits 0 if the files in `{data}` are intact. `tribunal crash-test` runs it on each crash state,
     /// after the node has recovered and was killed.
     integrity: Option<Spanned<Words>>,
@@ -287,6 +290,7 @@ impl Document {
             compose,
             is_embedded,
             timeouts: self.timeouts.into_timeouts()?,
+            stacks: self.stacks.map(parse_command).transpose()?,
             integrity: self.integrity.map(parse_command).transpose()?,
             setup: parse_steps(self.setup, true)?,
             program_directories: requires::parse_directory_patterns(self.path, &folder)?,

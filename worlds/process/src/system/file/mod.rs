@@ -103,6 +103,8 @@ pub struct SystemFile {
     pub status_checks: StatusChecks,
     /// The command that prints the data that a node itself holds, one line for each element or key.
     pub holds: Option<Template>,
+    /// The command that prints the stacks of a node.
+    pub(crate) stacks: Option<Template>,
     /// The command that checks the files of a stopped node in a crash test.
     pub(crate) integrity: Option<Template>,
 

@@ -28,6 +28,7 @@ use super::{POLL_INTERVAL, PhaseRunner, RunNemesis, RunWorker};
 use crate::checks::observations::Observations;
 use crate::checks::partial_partitions::{MissingService, PartialPartition, PartitionRound};
 use crate::config::nemesis::trigger_set::ISOLATE;
+use crate::execution::inspection::Expectation;
 use crate::support::nanos;
 
 /// The one fault that cuts all the links of a partition. They are named by the nodes that it is applied to.
@@ -91,6 +92,7 @@ impl<W: World> PhaseRunner<'_, W> {
         }
         self.start_clients(&mut clients).await;
 
+        let _expected = self.inspector.expect(Expectation::Writes, self.recorder);
         let mut rounds = Vec::new();
         let try_all_shapes = async |nemesis: &mut _| {
             let mut partitioner = Partitioner {

@@ -32,6 +32,7 @@ use crate::checks::coverage::upgrade::Audit;
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::capabilities::{DiskModel, Leadership};
 use crate::config::settings::values::FaultTiming;
+use crate::execution::inspection::Expectation;
 use crate::execution::recorder::Recorder;
 use crate::support::nanos;
 use crate::support::waiting::unless_stopped;
@@ -433,6 +434,8 @@ impl<W: World> WalkClients<'_, W> {
         let Some(mut wait) = self.run.start_catch_up_wait() else {
             return;
         };
+        let run = self.run;
+        let _expected = run.inspector.expect(Expectation::End, run.recorder);
         while wait.poll() && !self.run.has_workload_ended() {
             self.send_due_requests();
             self.tick().await;

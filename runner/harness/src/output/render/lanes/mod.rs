@@ -13,7 +13,7 @@ use std::path::Path;
 
 use itertools::Itertools as _;
 use tribunal_history::fault::FaultRole;
-use tribunal_history::finding::Heading;
+use tribunal_history::finding::{Evidence, Heading};
 use tribunal_history::operation::pair;
 use tribunal_history::text::{listed, plural};
 use tribunal_history::time::moment;
@@ -24,7 +24,7 @@ use tribunal_reports::{LaneStep, NodeLanes, StepKind};
 use self::course::{ClusterCourse, Records, Step};
 use super::{ClusterTraces, Sources, TestResults};
 use crate::checks::status::Conflict;
-use crate::verdict::{BuiltInProperty, is_from_probe};
+use crate::verdict::{Assessed, BuiltInProperty, is_from_probe};
 use tribunal_history::status::StatusSample;
 
 /// The number of steps before a finding's first event. The cause of an election often lies two moves back.
@@ -50,6 +50,7 @@ pub(super) struct ClusterView<'a> {
     course: ClusterCourse<'a>,
     traces: ClusterTraces<'a>,
     operations: Vec<Operation>,
+    properties: &'a [Assessed],
     /// The start of each move of a walk.
     moves_ns: Vec<u64>,
     /// The run directory, if it has logs.
@@ -92,6 +93,7 @@ impl<'a> ClusterView<'a> {
             traces,
             // The checker has already reported a history that cannot be paired.
             operations: pair(traces.events).unwrap_or_default(),
+            properties: &results.properties,
             moves_ns: moves
                 .flat_map(|fault| [fault.start_ns].into_iter().chain(fault.stop_ns))
                 .sorted()
@@ -246,10 +248,13 @@ impl<'a> ClusterView<'a> {
             ));
             anchors.push(Step::on(
                 node,
-                finding.time_ns,
+                stuck.follower.time_ns,
                 StepKind::Violation,
                 format!("{node} was still at index {index}"),
             ));
+        }
+        if finding.evidence == Evidence::Outage {
+            anchors.extend(self.outage_steps(finding));
         }
         if !anchors.iter().any(|step| step.kind == StepKind::Violation) {
             anchors.push(Step {
@@ -268,6 +273,28 @@ impl<'a> ClusterView<'a> {
             divergence,
             anchors,
         }
+    }
+
+    /// Returns the beginning of an outage, and the last moment at which it is known to have lasted.
+    fn outage_steps(&self, finding: &Finding) -> Vec<Step> {
+        let property = self.properties.iter().find(|one| one.id() == finding.property);
+        let last_ns = self.traces.events.last().map_or(0, tribunal_history::Event::time_ns);
+        let end_ns = property
+            .and_then(Assessed::span_ns)
+            .map(|span_ns| span_ns.end.min(last_ns));
+
+        let step = |time_ns, kind, text: &str| Step {
+            time_ns,
+            kind,
+            actors: Vec::new(),
+            text: text.to_owned(),
+        };
+        let end = end_ns.map(|ns| step(ns, StepKind::Request, "the outage had lasted until now"));
+        Vec::from_iter(
+            [step(finding.time_ns, StepKind::Violation, "the outage began")]
+                .into_iter()
+                .chain(end),
+        )
     }
 
     fn last_sighting(&self, write: &DrawnOperation, culprit: &DrawnOperation) -> Option<&Operation> {
