@@ -26,8 +26,8 @@ const ALWAYS_APPLIED_FLAGS: &str = "system url nodes workload isolation concurre
 const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
     (
         "",
-        "name build path endpoints setup compose services port engine mounts.* network hosts ready leader status holds model \
-         quorum",
+        "name build path endpoints setup compose services port engine mounts.* network hosts ready leader status holds stacks \
+         model quorum",
     ),
     ("requires.", "programs.* python.*"),
     ("timeouts.", "start probe fault operation recovery outage"),
