@@ -17,6 +17,7 @@ use super::results::{SearchResults, UNDECIDED_FILE};
 use super::saved::node_directory;
 use super::shared::SharedSearchState;
 use super::symptom::FindingKind;
+use tribunal_harness::backend::system_copy;
 use tribunal_harness::output::run_dir::RunDir;
 use tribunal_harness::output::{RunError, Sources, TestResults, evidence};
 use tribunal_harness::support::nanos;
@@ -125,6 +126,7 @@ pub(super) fn write(
     let mut rendered = draft.render(policy, sources);
     rendered.failures.retain(|failure| failure.finding.is_none());
     rendered.failures.splice(..0, failures(&results.findings));
+    system_copy::keep_for_run(spec, dir.path(), rendered.report.verdict.outcome)?;
     rendered.write(dir, events, &[])?;
     Ok(rendered.report)
 }

@@ -31,6 +31,7 @@ pub mod stored;
 mod summary;
 mod svg;
 mod terminal;
+pub mod tested_system;
 mod text;
 mod write;
 
@@ -46,7 +47,7 @@ pub use junit::junit;
 pub use summary::{SUMMARY_BYTES_MAX, summary};
 pub use svg::messages::{MESSAGES_FILE, SentMessage, messages_json, messages_svg};
 pub use svg::timeline::timeline_svg;
-pub use terminal::{SERVER_PROPERTY, Verbosity, closing_lines, last_lines};
+pub use terminal::{SERVER_PROPERTY, Verbosity, archive_command, closing_lines, last_lines};
 pub use text::{fenced, json, markdown, printed, shell_word, visible};
 pub use tribunal_history::Report;
 pub use words::fault as describe_fault;

@@ -10,6 +10,7 @@ use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
 use tribunal_history::{Finding, Manifest, NodeId, Outcome, Property, PropertyClass, Report};
 
 use crate::findings::quorum;
+use crate::tested_system::TestedSystem;
 use crate::text::{fenced, markdown as escape, printed};
 use crate::{NODE_SETUP_PROPERTY, VERSION_PROPERTY, cluster_state, stored, words};
 
@@ -54,11 +55,11 @@ impl Section {
 
 /// Returns the run in Markdown.
 pub fn summary(report: &Report) -> String {
-    with_manifest(report, None)
+    with_manifest(report, None, None)
 }
 
 /// Like [`summary`], with the versions and settings of the run. That of a failure is a bug report.
-pub(crate) fn with_manifest(report: &Report, manifest: Option<&Manifest>) -> String {
+pub(crate) fn with_manifest(report: &Report, manifest: Option<&Manifest>, system: Option<&TestedSystem>) -> String {
     let mut blocks = vec![heading(report), format_run_summary(&report.run, report)];
     let tables = [
         Section::new("Properties", properties_table(&report.properties)),
@@ -73,6 +74,7 @@ pub(crate) fn with_manifest(report: &Report, manifest: Option<&Manifest>) -> Str
         blocks.extend(list.map(|list| Section::new(&list.title, fenced("text", &printed(&list.detail))).open()));
         blocks.extend(manifest.map(|manifest| format_versions_and_settings(report, manifest)));
         blocks.push(format_commands(command.cloned().as_slice()));
+        blocks.extend(system.map(TestedSystem::to_markdown));
         blocks.extend(format_findings(&report.findings));
         blocks.extend(tables.iter().rev().map(Section::folded));
     } else {

@@ -10,7 +10,7 @@ use tribunal_history::{Outcome, Property, PropertyClass, Report};
 
 use crate::text::{printed, shell_word, visible};
 use crate::words::{left_out, property_outcome, verdict};
-use crate::{EXCEPTIONS_PROPERTY, stored};
+use crate::{EXCEPTIONS_PROPERTY, stored, tested_system};
 
 /// The instructions for reproducing a finding without Tribunal, in the run directory.
 pub(crate) const REPRODUCE: &str = "reproduce.md";
@@ -108,6 +108,7 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
     if !lines.is_empty() {
         lines.push(String::new());
     }
+    lines.extend(explains.then(|| tested_system::needs_line(dir.as_ref())).flatten());
     lines.push(format!("report: {directory}/report.html"));
     if explains {
         if report.files.iter().any(|file| file == REPRODUCE) {
@@ -212,14 +213,19 @@ fn recorded_command(report: &Report, dir: &str) -> String {
     }
 }
 
-/// Returns a command that packs the run directory for sharing.
-fn archive_command(dir: &str) -> String {
+/// Returns the line with a command that packs the run directory for sharing. Captured packets stay out of it, since
+/// nothing removes the secrets from their payloads.
+pub fn archive_command(dir: &str) -> String {
     let name = dir.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
     let archive = match name {
         "" | "." | ".." => "run.tar.gz".to_owned(),
         name => format!("./{name}.tar.gz"),
     };
-    format!("bundle: tar czf {} -- {}", shell_word(&archive), shell_word(dir))
+    format!(
+        "bundle: tar czf {} --exclude='*.pcap' -- {}",
+        shell_word(&archive),
+        shell_word(dir)
+    )
 }
 
 #[cfg(test)]
@@ -236,12 +242,15 @@ mod tests {
     fn archive_is_named_after_run_directory() {
         assert_eq!(
             archive_command("runs/demo/x-7"),
-            "bundle: tar czf ./x-7.tar.gz -- runs/demo/x-7"
+            "bundle: tar czf ./x-7.tar.gz --exclude='*.pcap' -- runs/demo/x-7"
         );
         assert_eq!(
             archive_command("runs/latest/"),
-            "bundle: tar czf ./latest.tar.gz -- runs/latest/"
+            "bundle: tar czf ./latest.tar.gz --exclude='*.pcap' -- runs/latest/"
         );
-        assert_eq!(archive_command("."), "bundle: tar czf run.tar.gz -- .");
+        assert_eq!(
+            archive_command("."),
+            "bundle: tar czf run.tar.gz --exclude='*.pcap' -- ."
+        );
     }
 }

@@ -16,6 +16,7 @@ use tribunal_history::{
 };
 
 use crate::html::{self, Annotate};
+use crate::tested_system::TestedSystem;
 use crate::{JunitError, NodeLanes, TraceStates, junit, summary, svg};
 
 /// Writes `report.html`, `junit.xml`, `summary.md`, `findings/<n>/…` (n from 1) and `report.json` into the run
@@ -146,7 +147,7 @@ fn write_pages(
     replace_file(&dir.join("junit.xml"), junit(report)?.as_bytes())?;
     replace_file(
         &dir.join("summary.md"),
-        summary::with_manifest(report, manifest.as_ref()).as_bytes(),
+        summary::with_manifest(report, manifest.as_ref(), TestedSystem::of_run(dir).as_ref()).as_bytes(),
     )?;
     Ok(())
 }
@@ -213,10 +214,14 @@ fn remove_findings_from(dir: &Path, n: usize) -> io::Result<()> {
 /// Returns a script that repeats the run. It passes `--trust`, because running the script already trusts the directory.
 fn repro_script(report: &Report) -> String {
     let program = crate::stored::Commands::of(report).program();
-    format!(
-        "#!/bin/sh\n# Repeats this run. Start it from the directory in which the run was started.\n\
-         exec {program} rerun \"$(dirname \"$0\")/../..\" --trust \"$@\"\n"
-    )
+    let arguments = r#"rerun "$(dirname "$0")/../.." --trust "$@""#;
+    let mut script =
+        "#!/bin/sh\n# Repeats this run, with its copy of the system file if yours is not here.\n".to_owned();
+    if program.starts_with(['/', '\'']) {
+        // Another machine has Tribunal in another place.
+        script += &format!("[ -x {program} ] || exec tribunal {arguments}\n");
+    }
+    script + &format!("exec {program} {arguments}\n")
 }
 
 /// Returns the operations of a finding as a history that can be checked again.

@@ -54,7 +54,7 @@ fn failure_output_ends_with_finding_next_steps_and_verdict() {
     let expected = "first line second line \\u{1b}[2J\n\n\
                     report: my runs/x-11/report.html\n\
                     repeat: tribunal rerun 'my runs/x-11'\n\
-                    bundle: tar czf ./x-11.tar.gz -- 'my runs/x-11'\n\
+                    bundle: tar czf ./x-11.tar.gz --exclude='*.pcap' -- 'my runs/x-11'\n\
                     FAIL  stale read\n";
     assert!(text.ends_with(expected), "{text}");
 }

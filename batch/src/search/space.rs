@@ -262,7 +262,7 @@ impl SearchSpace {
                 true => base.value_bytes.unwrap_or(slow_links::VALUE_BYTES),
                 false => usual.padded_value_bytes(),
             },
-            adapts_timing: !has_own_times && allows(Feature::AdaptiveTiming),
+            adapts_timing: !has_own_times && scope.sequence().is_none() && allows(Feature::AdaptiveTiming),
             has_build: system.declares(|file| file.build.is_some()),
         }
     }

@@ -11,6 +11,7 @@
 //! Left out: a secret that a program has transformed in another way, for example into a hash or a ZIP file.
 #![doc(hidden)]
 
+mod copies;
 mod files;
 mod labels;
 mod search;
@@ -22,6 +23,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
+pub use self::copies::{hide_in_configuration, hide_in_source};
 pub use self::files::hide_in_files;
 pub use self::labels::is_secret_option;
 use self::search::{Reach, SecretSet};

@@ -71,6 +71,7 @@ fn failure_lines(failure: &SeenFailure, summary: &CampaignSummary, dir: &str, no
         lines.push(format!("repeat: {}", example.command));
         if let Some(run) = &example.dir {
             let run = format!("{dir}/{run}");
+            lines.extend(crate::tested_system::needs_line(run.as_ref()));
             lines.push(format!("directory: {run}"));
             if notes.is_search && failure.counts && is_run(&example.command) {
                 lines.push(format!(

@@ -25,6 +25,8 @@ pub(crate) fn commands_by_directory(report: &Report) -> Vec<TemplateValue> {
         }
     } else if has_failed && commands.can_rerun_anywhere() {
         steps.push(("See how often it fails", "rerun . --repeat 10"));
+    } else if has_failed && has(crate::tested_system::TestedSystem::FILE) {
+        steps.push(("Repeat it, also on another machine", "rerun . --trust"));
     }
     if has("run.json") && commands.has_check() {
         steps.push(("Check the recorded history again", "check ."));

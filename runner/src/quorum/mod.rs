@@ -19,7 +19,7 @@ use tribunal_reports::plural;
 use tribunal_reports::probes::ProbeTable;
 use tribunal_world_process::System;
 
-use tribunal_harness::backend::{Backend, BackendDriver as _, Test};
+use tribunal_harness::backend::{Backend, BackendDriver as _, Test, system_copy};
 use tribunal_harness::config::capabilities::Defaults;
 use tribunal_harness::config::quorum::{QuorumExperiment, QuorumPromise, suitable_workloads};
 use tribunal_harness::config::resolve::CallerOptions;
@@ -184,6 +184,13 @@ impl Quorum {
         }
 
         let was_interrupted = interrupted.load(Ordering::SeqCst);
+        let file = self
+            .system
+            .file()
+            .filter(|file| System::names_program(&file.path.to_string_lossy()));
+        let files = Vec::from_iter(file.map(|file| ("system", file)));
+        system_copy::keep(&files, dir.path(), decide(&properties, was_interrupted))?;
+
         Ok(ReportWithoutHistory {
             name: NAME,
             dir: Some(dir),

@@ -12,12 +12,13 @@ use tribunal_history::{CheckSettings, Event, Manifest, Phase, Record as _, Repor
 use tribunal_reports::probes::ProbeTable;
 use tribunal_world_process::{own_executable, sha256_file};
 
-use crate::backend::{Test, recording};
+use crate::backend::{Test, recording, system_copy};
 use crate::checks::history::CheckedHistory;
 use crate::checks::observations::Observations;
 use crate::checks::retries;
 use crate::checks::run::FinishedRun;
 use crate::config::RunConfig;
+use crate::config::settings::stored::SEQUENCE_FILE;
 use crate::config::spec::RunSpec;
 use crate::execution::recorder::Recorder;
 use crate::execution::{Progress, Stage};
@@ -60,6 +61,10 @@ pub fn create_run_dir(test: &Test) -> Result<(RunDir, Schedule, PendingDigests),
     let path = dir.path().join("schedule.json");
     schedule.save(&path).map_err(RunError::write(path))?;
     save_check_settings(spec, &dir)?;
+    if let Some(text) = &spec.record.sequence {
+        let path = dir.path().join(SEQUENCE_FILE);
+        replace(&path, text.as_bytes()).map_err(RunError::write(path))?;
+    }
 
     test.backend.driver().prepare(spec, dir.path(), &schedule)?;
     Ok((dir, schedule, digests))
@@ -180,6 +185,7 @@ pub(crate) fn check_and_report(
         },
     );
     test.backend.driver().attach(spec, dir.path(), &rendered.report, seen)?;
+    system_copy::keep_for_run(spec, dir.path(), rendered.report.verdict.outcome)?;
     rendered.write(dir, &events, &[])?;
     Ok(rendered.report)
 }

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::Backend;
 
-const SOURCE_EXTENSIONS: &str =
+pub(super) const SOURCE_EXTENSIONS: &str =
     "c cc clj cpp cs erl ex exs go h hpp hs java js kt lua mjs ml php pl py rb rs scala sh swift ts zig";
 
 /// Such a file counts only if the system file names it.
@@ -62,16 +62,19 @@ fn digest(files: &[PathBuf], mut parts: BTreeSet<String>) -> String {
     format!("{:016x}", hasher.digest())
 }
 
-fn has_extension(path: &Path, list: &str) -> bool {
+pub(super) fn has_extension(path: &Path, list: &str) -> bool {
     path.extension()
         .is_some_and(|extension| list.split(' ').any(|listed| extension == listed))
 }
 
+/// Returns the parts of a text that could be paths.
+pub(super) fn path_words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_alphanumeric() && !"/._-+".contains(c))
+}
+
 /// Returns the scripts, configuration files and programs whose paths appear in a system file.
 fn referenced_files(file: &SystemFile) -> Vec<PathBuf> {
-    let words = file
-        .text()
-        .split(|c: char| !c.is_alphanumeric() && !"/._-+".contains(c));
+    let words = path_words(file.text());
     let search_path = std::env::var_os("PATH").unwrap_or_default();
     let directories = Vec::from_iter(
         [file.folder.clone()]
@@ -106,7 +109,7 @@ fn source_files(root: &Path) -> Vec<PathBuf> {
             let name = entry.file_name();
             let is_generated =
                 name.as_encoded_bytes().starts_with(b".") || GENERATED.iter().any(|other| name == *other);
-            let is_run = || path.join("run.json").exists();
+            let is_run = || ["run.json", "report.json"].iter().any(|file| path.join(file).exists());
 
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) && !is_generated && !is_run() {
                 pending.insert(path);

@@ -13,6 +13,7 @@ pub mod run;
 mod servers;
 #[cfg(feature = "bundled")]
 pub mod simulation;
+pub mod system_copy;
 mod test;
 
 use std::path::Path;

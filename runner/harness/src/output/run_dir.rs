@@ -60,13 +60,17 @@ pub fn writable(runs: &Path, name: &str) -> Result<PathBuf, RunDirError> {
 
 /// Makes an earlier run the `latest` of its name, and the newest in the list of runs.
 pub fn mark_as_newest(dir: &Path) -> Result<(), RunDirError> {
+    touch(dir)?;
+    let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    RunDir::at(dir.to_owned(), name).link_latest()
+}
+
+/// Makes an earlier run the newest in the list of runs.
+pub fn touch(dir: &Path) -> Result<(), RunDirError> {
     let path = dir.join("report.json");
     let now = std::time::UNIX_EPOCH + jiff::Timestamp::now().as_duration().unsigned_abs();
     let touched = fs::File::open(&path).and_then(|report| report.set_modified(now));
-    touched.map_err(|source| RunDirError { path, source })?;
-
-    let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    RunDir::at(dir.to_owned(), name).link_latest()
+    touched.map_err(|source| RunDirError { path, source })
 }
 
 fn check_writable(directory: &Path) -> io::Result<()> {

@@ -297,7 +297,13 @@ impl BackendDriver for System {
             let system = spec.record.flags.get("system");
             let system = system.filter(|system| Self::names_program(system));
             let system = system.map_or_else(String::new, |system| format!(" --system {}", shell_word(system)));
-            commands.push(format!("{}{system} --repeat 10", command_for_run_dir("rerun", dir)));
+            let flags = &spec.record.flags;
+            let needs_trust = flags.contains_key("upgrade-to") || flags.contains_key("etcd-flag");
+            let trust = if needs_trust { " --trust" } else { "" };
+            commands.push(format!(
+                "{}{system}{trust} --repeat 10",
+                command_for_run_dir("rerun", dir)
+            ));
             commands.push(command_for_run_dir("check", dir));
         }
         commands.push(spec.record.command());

@@ -56,7 +56,7 @@ pub struct SequenceFile {
     pub sequence: Sequence,
     pub moves: Vec<Move>,
     path: PathBuf,
-    text: Arc<str>,
+    pub(crate) text: Arc<str>,
     /// The byte offset of each step.
     offsets: Vec<usize>,
 }

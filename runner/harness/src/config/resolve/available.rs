@@ -79,10 +79,12 @@ impl RunSpec {
                     "--partial-partitions needs a built-in workload; use --workload register"
                 );
             }
-            // A trigger must be answered at once, and a sequence has the user's times.
+            // A trigger must be answered at once, and a built-in sequence depends on its times.
             Feature::AdaptiveTiming => ensure!(
-                !self.kind.is_simulated() && self.nemesis.triggers.is_empty() && self.nemesis.fixed_schedule.is_none(),
-                "--fault-timing adaptive does not apply to simulations, triggers or sequences; leave it out"
+                !self.kind.is_simulated()
+                    && self.nemesis.triggers.is_empty()
+                    && (self.nemesis.fixed_schedule.is_none() || self.nemesis.sequence.is_some()),
+                "--fault-timing adaptive does not apply to simulations, triggers or built-in sequences; leave it out"
             ),
             Feature::FinalRestart => {
                 ensure!(

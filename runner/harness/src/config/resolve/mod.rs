@@ -507,6 +507,7 @@ fn run_record(request: &RunRequest<'_>, capabilities: &Capabilities, workload: &
         flags: config.flags(),
         changed_flags,
         fault_list: config.nemesis.unwrap_or_default(),
+        sequence: request.sequence_file.as_ref().map(|file| Arc::clone(&file.text)),
         command: request.selection.command.clone(),
     }
 }

@@ -18,7 +18,8 @@ pub(super) fn resolve(spec: &mut RunSpec) -> anyhow::Result<()> {
     let config = &spec.config;
     let leadership = spec.system.leadership;
     let available = spec.available(Feature::AdaptiveTiming);
-    let can_adapt = available.is_ok();
+    // A sequence keeps its times, unless the flag says otherwise.
+    let can_adapt = available.is_ok() && spec.nemesis.sequence.is_none();
     if config.fault_timing == Some(FaultTiming::Adaptive) {
         available?;
     }
@@ -32,7 +33,9 @@ pub(super) fn resolve(spec: &mut RunSpec) -> anyhow::Result<()> {
 
     // `run.json` always has a time limit. The command that repeats the run has one unless it is the default.
     let record = &mut spec.record;
-    let shows_times = ["time-limit", "nemesis-interval"].map(|flag| record.changed_flags.contains_key(flag));
+    // A limit on outages sets the interval.
+    let shows_times =
+        ["time-limit", "nemesis-interval", "max-outage"].map(|flag| record.changed_flags.contains_key(flag));
     record.changed_flags.remove(FLAG);
     if is_adaptive != (needs_it && !shows_times.contains(&true)) {
         record.set_flag(FLAG, if is_adaptive { "adaptive" } else { "fixed" });

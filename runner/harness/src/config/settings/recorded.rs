@@ -16,7 +16,7 @@ use tribunal_world_process::System;
 
 use super::RunConfig;
 use super::secrets::redact_value;
-use super::stored::{current_defect_names, requested_network};
+use super::stored::{current_defect_names, requested_network, use_kept_sequence};
 use super::values::Limit;
 use crate::config::quorum::suitable_workloads;
 
@@ -107,6 +107,7 @@ impl RunConfig {
         let restored = Self::from_flags(&flags);
         let mut restored = restored.with_context(|| format!("{path} has settings that this version does not know"))?;
         restored.requested_network = requested_network(from).filter(|_| self.network.is_none());
+        use_kept_sequence(&mut restored, from)?;
         Ok(self.with_recorded(restored))
     }
 

@@ -4,6 +4,11 @@ use std::path::Path;
 
 use tribunal_history::{Record as _, Report};
 
+use super::RunConfig;
+
+/// The copy of a run's sequence file in its directory.
+pub const SEQUENCE_FILE: &str = "faults.toml";
+
 /// The planted bugs that have been renamed, with their current names.
 const RENAMED_DEFECTS: [(&str, &str); 8] = [
     ("compacted-delete-not-told", "compacted-delete-missed"),
@@ -37,18 +42,50 @@ pub(super) fn requested_network(dir: &Path) -> Option<String> {
     Some(words.skip_while(|word| word != "--network").nth(1).unwrap_or_default())
 }
 
+/// Makes the settings of the run in `dir` use its copy of the sequence, since the original may be gone or have changed.
+pub(super) fn use_kept_sequence(config: &mut RunConfig, dir: &Path) -> anyhow::Result<()> {
+    if tribunal_history::file::within(dir, SEQUENCE_FILE)?.is_none() {
+        return Ok(());
+    }
+    config.nemesis = Some(dir.join(SEQUENCE_FILE).display().to_string());
+
+    // An earlier `shrink` recorded the settings with which the faults of the whole run were drawn.
+    config.overlap = None;
+    Ok(())
+}
+
 #[cfg(all(test, feature = "bundled"))]
 mod tests {
     use tribunal_store::defect::Defect;
 
     use super::*;
-    use crate::config::RunConfig;
 
     #[test]
     fn renamed_defects_exist_only_under_their_current_names() {
         for (old, new) in RENAMED_DEFECTS {
             assert!(old.parse::<Defect>().is_err() && new.parse::<Defect>().is_ok(), "{old}");
         }
+    }
+
+    #[test]
+    fn shrunk_run_with_the_settings_of_the_whole_run_repeats_its_sequence() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let sequence = "rest = '1h'\nsteps = [{ fault = 'kill', at = '3s', for = '1s' }]";
+        std::fs::write(dir.path().join(SEQUENCE_FILE), sequence).expect("written");
+
+        let flags = [
+            "--nemesis=kill,pause",
+            "--time-limit=50s",
+            "--overlap=2",
+            "--fault-timing=adaptive",
+        ];
+        let mut config = RunConfig::from_words(&flags);
+        use_kept_sequence(&mut config, dir.path()).expect("a sequence");
+
+        let test = config
+            .test(&crate::config::Registry::default())
+            .expect("valid settings");
+        assert_eq!(test.schedule().steps.len(), 1);
     }
 
     #[test]

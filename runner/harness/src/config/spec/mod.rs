@@ -173,6 +173,8 @@ pub struct RunRecord {
     pub changed_flags: BTreeMap<String, String>,
     /// The list of faults as it was written, which is part of the id of a failure in a campaign.
     pub fault_list: String,
+    /// The text of the file that `--nemesis` names, if it names one.
+    pub sequence: Option<Arc<str>>,
     /// The command that repeats the run, if it is not `tribunal run`.
     pub command: Option<String>,
 }

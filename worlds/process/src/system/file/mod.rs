@@ -251,6 +251,11 @@ impl SystemFile {
             .any(|parts| dotted.split('.').eq(parts.iter().map(String::as_str)))
     }
 
+    /// Returns the environment variables that a recorded command needs, if this file has the text `source`.
+    pub fn variables_needed_with(&self, source: &str) -> Vec<String> {
+        options::needed_variables(source, &self.path)
+    }
+
     /// Returns true if a placeholder inserts this option.
     pub fn uses_option(&self, name: &str) -> bool {
         self.source().contains(&format!("{{option.{name}}}"))

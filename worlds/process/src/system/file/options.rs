@@ -150,11 +150,29 @@ fn restore_secret(name: &str, value: &str) -> Result<String, OptionError> {
     if !is_redacted_option(name, value) {
         return Ok(value.to_owned());
     }
-    let variable = format!("TRIBUNAL_OPTION_{}", name.to_uppercase().replace('-', "_"));
+    let variable = variable_for(name);
     std::env::var(&variable).map_err(|_| OptionError::MissingSecret {
         name: name.to_owned(),
         variable,
     })
+}
+
+fn variable_for(option: &str) -> String {
+    format!("TRIBUNAL_OPTION_{}", option.to_uppercase().replace('-', "_"))
+}
+
+/// Returns the variables that a file with this text needs if its `path` is recorded, and so loses its secrets.
+pub(super) fn needed_variables(text: &str, path: &Path) -> Vec<String> {
+    let recorded = redact_argument(&path.to_string_lossy());
+    let given = parse_settings(split_path_and_options(recorded.as_ref()).1).unwrap_or_default();
+    let options = toml::from_str::<OnlyOptions>(text)
+        .map(|file| file.options)
+        .unwrap_or_default();
+    let secret = options.iter().filter(|(name, entry)| {
+        let (OptionEntry::Free(default) | OptionEntry::Choice { default, .. }) = entry.get_ref();
+        is_redacted_option(name, given.get(name.as_str()).copied().unwrap_or(default))
+    });
+    secret.map(|(name, _)| variable_for(name)).collect()
 }
 
 fn has_secret_option(settings: &str) -> bool {
