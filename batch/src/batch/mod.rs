@@ -3,6 +3,7 @@
 //! A command supplies a `TestSource`, and `Batch` runs its tests. Campaigns and searches also keep their results
 //! in a directory, from which they can be resumed, merged, and compared with known failures.
 
+pub mod choice;
 mod exceptions;
 mod executor;
 pub mod folder;

@@ -17,7 +17,7 @@ mod schema;
 pub use self::execute::Campaign;
 pub use self::merge::Shards;
 #[doc(hidden)]
-pub use self::regression::{FailureRate, Regression};
+pub use self::regression::Regression;
 pub(crate) use self::resolve::RESERVED;
 pub use self::schema::schema;
 pub use crate::batch::results::Results;

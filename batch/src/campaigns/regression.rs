@@ -6,25 +6,26 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tribunal_history::report::RunOutcome;
-use tribunal_history::{Manifest, Outcome, Record as _, RecordError, Report, output};
+use itertools::Itertools as _;
+use tribunal_history::{Manifest, Record as _, RecordError, Report, output};
+use tribunal_reports::tested_system::TestedSystem;
 use tribunal_reports::{plural, visible};
-use tribunal_world_process::SystemFiles;
 
 use super::file::{CampaignFile, FileError};
+use crate::batch::choice::{ChoiceError, ChosenFailure};
 use crate::batch::plan::sanitize_name;
-use crate::batch::recurrence::{has_recurred, load_main_failure};
-use crate::shrink::sequence;
+use crate::batch::recurrence::{FailureRate, Recurrence};
+use crate::shrink::sequence::allow_slow_machine;
+use tribunal_harness::config::RunConfig;
 use tribunal_harness::config::quorum::QuorumPromise;
 use tribunal_harness::config::resolve::crash_test::{CLUSTER_TIME_LIMIT, chosen_flags};
-use tribunal_harness::config::settings::is_switch;
-use tribunal_harness::config::{Registry, RunConfig};
-use tribunal_harness::output::RenderedTest;
-use tribunal_harness::verdict::{BuiltInProperty, FailureId};
+use tribunal_harness::config::settings::stored::SEQUENCE_FILE;
+use tribunal_harness::verdict::BuiltInProperty;
+use tribunal_harness::verdict::untested::CoverageGap;
 use tribunal_runner::run::TestRunner;
 
-/// The accepted probability that all repetitions miss the failure.
-const MISS_PROBABILITY: f64 = 0.01;
+/// Maximum length of a table's name without its seed, in characters.
+const NAME_CHARS_MAX: usize = 48;
 
 /// Maximum length of the headline in the table's comment, in characters.
 const HEADLINE_CHARS_MAX: usize = 160;
@@ -33,9 +34,12 @@ const HEADLINE_CHARS_MAX: usize = 160;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RegressionError {
-    /// The run has no violation.
-    #[error("the run did not fail: {0}")]
-    NoViolation(String),
+    /// The run has no violation, or not the wanted one.
+    #[error(transparent)]
+    Choice(#[from] ChoiceError),
+    /// No repetition worked.
+    #[error("its test does not work: {0}")]
+    Broken(String),
     /// The run tested a server by its URL.
     #[error("a campaign file cannot have a URL; test the server through a system file with `endpoints` and `api`")]
     HasUrl,
@@ -53,59 +57,36 @@ pub enum RegressionError {
     Test(#[from] anyhow::Error),
 }
 
-/// How often a failure recurred.
-#[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
-pub struct FailureRate {
-    /// Number of runs with the same failure.
-    pub failed: u32,
-    /// Number of all runs.
-    pub runs: u32,
-    is_deterministic: bool,
-}
-
-impl FailureRate {
-    /// Returns the number of runs that show the failure almost certainly.
-    pub fn repetitions(self) -> u32 {
-        if self.is_deterministic {
-            return 1;
-        }
-        // Laplace's rule of succession, since a few runs prove neither "always" nor "never".
-        let rate = f64::from(self.failed + 1) / f64::from(self.runs + 2);
-        MISS_PROBABILITY.log(1.0 - rate).ceil() as u32
-    }
-}
-
 /// A failure, and the campaign file that is to keep it.
 #[derive(Debug)]
 pub struct Regression {
     campaign: PathBuf,
     name: String,
-    headline: String,
-    failure: FailureId,
-    is_crash_test: bool,
-    has_status: bool,
+    /// The lines above the table.
+    comments: Vec<String>,
     flags: BTreeMap<String, String>,
-    /// The system with its secrets, which `flags` lack.
-    system: Option<String>,
-    system_files: SystemFiles,
-    runs_dir: PathBuf,
+    /// The settings that repeat the run, and the search for its failure. A command that is not `run` has neither.
+    repetition: Option<(RunConfig, Recurrence)>,
 }
 
 impl Regression {
-    /// Describes the failure of the run in `dir`, which `settings` repeat.
-    pub fn new(dir: &Path, settings: &RunConfig, campaign: &Path) -> Result<Self, RegressionError> {
+    /// Describes the `wanted` or the main failure of the run in `dir`, which `settings` repeat.
+    pub fn new(
+        dir: &Path,
+        wanted: Option<&str>,
+        settings: &RunConfig,
+        campaign: &Path,
+    ) -> Result<Self, RegressionError> {
         let report = Report::load_within(dir, "report.json")?;
-        let Some(failure) = load_main_failure(&report, dir) else {
-            return Err(RegressionError::NoViolation(report.verdict.headline));
-        };
+        let (chosen, violation) = ChosenFailure::of_run(&report, dir, wanted)?;
         if !settings.url.is_empty() {
             return Err(RegressionError::HasUrl);
         }
 
-        let mut settings = settings.clone();
-        sequence::apply_shrunk_faults(&mut settings, dir)?;
-        let test = settings.test(&Registry::default())?;
+        let failure = chosen.id.clone();
+        let recurrence = Recurrence::new(chosen);
+        let settings = allow_slow_machine(settings.clone(), &failure)?;
+        let test = recurrence.test(&settings)?;
         let mut flags = match settings.crash_test {
             true => chosen_flags(&settings),
             false => test.spec.record.changed_flags.clone(),
@@ -138,22 +119,50 @@ impl Regression {
             QuorumPromise::Replicated.name().clone_into(promise);
         }
 
+        // Two crashes under one seed differ only in their causes.
         let anomaly = failure.anomaly().map_or(failure.property(), |class| class.name());
-        let name = sanitize_name(&format!("{anomaly}-{}", test.seed()));
+        let name = [anomaly]
+            .into_iter()
+            .chain(failure.cause().first().map(String::as_str))
+            .join("-");
+        let headline = match violation.finding {
+            Some(1..) => failure.to_string(),
+            _ => report.verdict.headline,
+        };
         Ok(Self {
             campaign: campaign.to_owned(),
-            name,
-            headline: visible(&report.verdict.headline)
-                .chars()
-                .take(HEADLINE_CHARS_MAX)
-                .collect(),
-            failure,
-            is_crash_test: settings.crash_test,
-            has_status: test.spec.system.has_status(),
+            name: sanitize_name(&format!("{name:.NAME_CHARS_MAX$}-{}", test.seed())),
+            comments: comments(&headline, dir),
             flags,
-            system: settings.system,
-            system_files: settings.system_files,
-            runs_dir: settings.runs_dir,
+            repetition: Some((settings, recurrence)),
+        })
+    }
+
+    /// Describes the failure of `tribunal quorum` in `dir`, which had these arguments. Its probes need no luck.
+    pub fn of_quorum(
+        dir: &Path,
+        wanted: Option<&str>,
+        arguments: &[String],
+        campaign: &Path,
+    ) -> Result<Self, RegressionError> {
+        let report = Report::load_within(dir, "report.json")?;
+        let (chosen, _) = ChosenFailure::of_run(&report, dir, wanted)?;
+
+        let mut flags = BTreeMap::from([(super::command::KEY.to_owned(), "quorum".to_owned())]);
+        let mut words = arguments.iter().map(String::as_str).peekable();
+        while let Some(word) = words.next().map(|word| word.trim_prefix("--")) {
+            let next = || (word, words.next_if(|next| !next.starts_with("--")).unwrap_or("true"));
+            let (flag, value) = word.split_once('=').unwrap_or_else(next);
+            let value = tribunal_clients::redact_argument(value);
+            let list = flags.entry(flag.to_owned()).and_modify(|list| list.push(','));
+            list.or_default().push_str(&value);
+        }
+        Ok(Self {
+            campaign: campaign.to_owned(),
+            name: sanitize_name(chosen.id.property()),
+            comments: comments(&report.verdict.headline, dir),
+            flags,
+            repetition: None,
         })
     }
 
@@ -173,68 +182,42 @@ impl Regression {
             .any(|block| block.name.as_ref() == Some(&self.name)))
     }
 
-    /// Runs the test as the campaign will, `runs` times. Returns `None` if it was interrupted.
-    pub fn measure(&self, runs: u32, runner: &mut dyn TestRunner) -> Result<Option<FailureRate>, RegressionError> {
+    /// Returns what the runs of [`Regression::measure`] have met, or `None` if this test needs no such runs.
+    pub fn recurrence(&self) -> Option<&Recurrence> {
+        self.repetition.as_ref().map(|(_, recurrence)| recurrence)
+    }
+
+    /// Runs the test with the flags of its table, `runs` times. Returns `None` if it was interrupted.
+    pub fn measure(&mut self, runs: u32, runner: &mut dyn TestRunner) -> Result<Option<FailureRate>, RegressionError> {
+        let Some((settings, recurrence)) = &mut self.repetition else {
+            return Ok(Some(FailureRate::default()));
+        };
         let saved = RunConfig::from_flags(&self.flags)?;
         let limits = saved.limits.clone();
         let config = RunConfig {
             name: "regression".to_owned(),
-            system: self.system.clone(),
-            system_files: self.system_files.clone(),
-            runs_dir: self.runs_dir.clone(),
-            fail_fast: self.fails_fast(),
-            no_sensitivity: true,
+            // The flags lack the system's secrets.
+            system: settings.system.clone(),
+            system_files: settings.system_files.clone(),
+            runs_dir: settings.runs_dir.clone(),
             ..saved.with_limits(limits)
         };
 
-        let mut rate = FailureRate::default();
-        for _ in 0..runs.saturating_mul(2) {
-            if rate.runs >= runs || rate.is_deterministic {
-                break;
-            }
-            let test = config.test(&Registry::default())?;
-            rate.is_deterministic = test.has_virtual_time();
-            let (report, dir) = runner.run(test)?;
-            match report.verdict.outcome {
-                _ if runner.is_interrupted() => return Ok(None),
-                RunOutcome::Interrupted => return Ok(None),
-                RunOutcome::HarnessError => return Err(anyhow::Error::msg(report.verdict.headline).into()),
-                _ => {}
-            }
-
-            // A crash test ends at its first failure, whichever that is.
-            let tried = RenderedTest::load(report, &dir)?;
-            let (property, is_violated) = match self.is_crash_test {
-                true => (
-                    BuiltInProperty::CrashRecovery.id(),
-                    tried.report.verdict.outcome == RunOutcome::Violation,
-                ),
-                false => (
-                    self.failure.property(),
-                    has_recurred(&self.failure, &tried, self.has_status),
-                ),
-            };
-
-            // A run that could not check the property says nothing about the rate.
-            let mut rows = tried.properties.iter().filter(|one| one.id() == property);
-            if !is_violated && rows.any(|one| matches!(one.verdict(), Outcome::Unknown | Outcome::Vacuous)) {
-                continue;
-            }
-            rate.runs += 1;
-            rate.failed += u32::from(is_violated);
-            runner.status(&format!(
-                "{} has recurred in {} of {}",
-                self.name,
-                rate.failed,
-                plural(rate.runs.into(), "run")
-            ));
+        let rate = recurrence.measure(&config, runs, runner)?;
+        if rate.is_some_and(|rate| rate.runs == 0) && recurrence.error_count() > 0 {
+            return Err(RegressionError::Broken(recurrence.describe_others().join("; ")));
         }
-        Ok(Some(rate))
-    }
 
-    /// A run that ends at its first anomaly has no final phases, in which other kinds of failure show.
-    fn fails_fast(&self) -> bool {
-        self.is_crash_test || FailureId::of_property("linearizable").may_recur_as(&self.failure, self.has_status)
+        // A fault that the failure does without must not keep the fixed store from passing.
+        if recurrence.has_idle_fault {
+            let allowed = config.allow_untested.iter().chain(&[CoverageGap::Faults]);
+            let allowed = allowed.sorted().dedup().map(|gap| gap.id()).join(",");
+            self.flags.insert("allow-untested".to_owned(), allowed);
+        }
+        if !recurrence.has_met_other_failures() && recurrence.test(&config)?.spec.config.fail_fast {
+            self.flags.insert("fail-fast".to_owned(), true.to_string());
+        }
+        Ok(rate)
     }
 
     /// Appends the table to the campaign file.
@@ -243,11 +226,11 @@ impl Regression {
             output::write(path, &[], bytes).map_err(|error| RegressionError::File(path.to_owned(), error))
         };
 
-        // The test must outlive the run directory in which `shrink` has left its faults.
+        // The test must outlive the run directory that has its sequence.
         if let Some(faults) = self
             .flags
             .get_mut("nemesis")
-            .filter(|faults| Path::new(faults).ends_with(sequence::FILE))
+            .filter(|faults| Path::new(faults).ends_with(SEQUENCE_FILE))
         {
             let text = std::fs::read(&faults).map_err(|error| RegressionError::File(faults.as_str().into(), error))?;
             let copy = self.campaign.with_extension(format!("{}.toml", self.name));
@@ -267,26 +250,24 @@ impl Regression {
             text => text?,
         };
 
-        let mut lines = vec![
-            format!("# {}", self.headline),
-            "[[runs]]".to_owned(),
-            format!("name = {:?}", self.name),
-            format!(
-                "repeat = {}  # it recurred in {} of {}",
+        let mut lines = Vec::from_iter(self.comments.iter().map(|comment| format!("# {comment}")));
+        lines.extend(["[[runs]]".to_owned(), format!("name = {:?}", self.name)]);
+        if self.repetition.is_some() {
+            let runs = plural(rate.runs.into(), "run");
+            lines.push(format!(
+                "repeat = {}  # it recurred in {} of {runs}",
                 rate.repetitions(),
-                rate.failed,
-                plural(rate.runs.into(), "run")
-            ),
-        ];
+                rate.failed
+            ));
+        }
         for (flag, text) in &self.flags {
             let value = match text.parse::<i64>() {
-                _ if is_switch(flag) => toml::Value::Boolean(true),
+                _ if text == "true" => toml::Value::Boolean(true),
                 Ok(number @ 0..) => number.into(),
                 _ => text.as_str().into(),
             };
             lines.push(format!("{flag} = {value}"));
         }
-        lines.extend(self.fails_fast().then(|| "fail-fast = true".to_owned()));
 
         let newline = if existing.contains("\r\n") { "\r\n" } else { "\n" };
         let gap = match existing.chars().last() {
@@ -298,22 +279,21 @@ impl Regression {
     }
 }
 
+/// Returns the comments of a table: its failure, and the variables without which it cannot run.
+fn comments(headline: &str, dir: &Path) -> Vec<String> {
+    let variables = TestedSystem::of_run(dir)
+        .into_iter()
+        .flat_map(|system| system.variables);
+    let needs = variables.map(|name| format!("It needs {name} in the environment."));
+    let lines = [headline.to_owned()].into_iter().chain(needs);
+    lines
+        .map(|line| visible(&line).chars().take(HEADLINE_CHARS_MAX).collect())
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn rarer_failures_get_more_repetitions() {
-        let of_five = |failed| {
-            FailureRate {
-                failed,
-                runs: 5,
-                is_deterministic: false,
-            }
-            .repetitions()
-        };
-        assert_eq!([5, 3, 1, 0].map(of_five), [3, 6, 14, 30]);
-    }
 
     #[test]
     fn saving_preserves_the_rest_of_the_file() {
@@ -323,17 +303,13 @@ mod tests {
             ("trigger", "tour\nstall"),
             ("final-restart", "true"),
         ];
+        let failure = serde_json::from_str(r#"{"id": "linearizable", "others": []}"#).unwrap();
         let mut regression = Regression {
-            has_status: false,
             campaign: directory.path().join("c.toml"),
             name: "stale-read-7".to_owned(),
-            headline: "stale read".to_owned(),
-            failure: FailureId::of_property("linearizable"),
-            is_crash_test: false,
+            comments: vec!["stale read".to_owned()],
             flags: flags.map(|(flag, value)| (flag.to_owned(), value.to_owned())).into(),
-            system: None,
-            system_files: SystemFiles::default(),
-            runs_dir: PathBuf::new(),
+            repetition: Some((RunConfig::default(), Recurrence::new(failure))),
         };
 
         for existing in [

@@ -35,6 +35,8 @@ mod issued;
 pub mod processes;
 mod random_subsets;
 pub(crate) mod sequence;
+#[cfg(test)]
+mod tests;
 mod tries;
 mod walk;
 

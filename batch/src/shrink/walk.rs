@@ -5,14 +5,13 @@
 //! the one that fails soonest wins. The times vary widely, so the tries go mostly to the candidate that looks best.
 #![expect(clippy::disallowed_methods, reason = "the budget is real time")]
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
-use tribunal_history::{Record as _, Report, Schedule, Step};
+use tribunal_history::{Record as _, Schedule, Step};
 use tribunal_nemesis::walk::plan::Move;
 use tribunal_nemesis::walk::{self, is_walk};
 
-use super::tries::{FaultSource, Reproduction, Tries, split_steps_and_triggers};
+use super::tries::{FaultSource, Reproduction, Tries, TryResult, split_steps_and_triggers};
 use tribunal_harness::support::counted;
 use tribunal_world_process::system::file::moves::MadeMoves;
 
@@ -26,7 +25,7 @@ const CANDIDATES_MAX: usize = 5;
 const FAILURES_ENOUGH: u32 = 5;
 
 /// The shortest walk of a try. Its first seconds only measure the failover.
-const LENGTH_MIN: Duration = Duration::from_secs(8);
+pub(super) const LENGTH_MIN: Duration = Duration::from_secs(8);
 
 /// The length of the resulting walk, in mean times to a failure. Its last seconds are rarely needed.
 const MEANS_PER_TEST: u32 = 3;
@@ -81,8 +80,8 @@ pub(super) struct FailedWalk {
 
 impl FailedWalk {
     /// Returns `None` unless a walk had begun before the violation. `moves` are those that it was told to repeat.
-    pub(crate) fn new(dir: &Path, report: &Report, steps: &[Step], moves: &[Move]) -> Option<Self> {
-        let (walk, took) = last_walk(report, steps)?;
+    pub(crate) fn new(run: &Reproduction, steps: &[Step], moves: &[Move]) -> Option<Self> {
+        let (walk, took) = last_walk(run, steps)?;
         let span_ms = walk.at_ms..walk.at_ms + walk.duration_ms;
         let beside = steps
             .iter()
@@ -96,7 +95,7 @@ impl FailedWalk {
             took,
             length: Duration::from_millis(walk.duration_ms),
             moves: moves.to_vec(),
-            windows: windows(dir, report),
+            windows: windows(run),
         })
     }
 
@@ -127,12 +126,12 @@ impl FailedWalk {
 
             let began = Instant::now();
             let candidate = &mut candidates[index];
-            let Some(failure) = tries.run(&causes, &candidate.moves)? else {
+            let TryResult::Failed(failure) = tries.run(&causes, &candidate.moves)? else {
                 candidate.walked += began.elapsed().min(usual);
                 continue;
             };
             let steps = split_steps_and_triggers(&causes).0;
-            let took = last_walk(&failure.report, &steps).map_or(Duration::ZERO, |(_, took)| took);
+            let took = last_walk(&failure, &steps).map_or(Duration::ZERO, |(_, took)| took);
             candidate.failures += 1;
             candidate.walked += took;
             let name = match candidate.moves.len() {
@@ -144,12 +143,8 @@ impl FailedWalk {
                 .status(&format!("{name} failed after {:.1} s", took.as_secs_f64()));
 
             // Other moves may have led to this failure.
-            let further = if index == 0 {
-                windows(&failure.dir, &failure.report)
-            } else {
-                Vec::new()
-            };
-            candidate.failure = Some(failure);
+            let further = if index == 0 { windows(&failure) } else { Vec::new() };
+            candidate.failure = Some(*failure);
             add_candidates(&mut candidates, further.into_iter().take(1).collect());
         }
         Ok(self.choose(candidates))
@@ -191,15 +186,15 @@ impl FailedWalk {
             .steps
             .into_iter()
             .chain(beside)
-            .map(FaultSource::Step)
+            .map(FaultSource::of_step)
             .collect()
     }
 }
 
 /// Returns the last walk that began before the violation, and how long it had walked by then.
-fn last_walk<'a>(report: &Report, steps: &'a [Step]) -> Option<(&'a Step, Duration)> {
-    let found_ns = report.findings.first()?.time_ns;
-    let mut faults = report.faults.iter();
+fn last_walk<'a>(run: &Reproduction, steps: &'a [Step]) -> Option<(&'a Step, Duration)> {
+    let found_ns = run.finding()?.time_ns;
+    let mut faults = run.report.faults.iter();
     let fault = faults.rfind(|fault| is_walk(&fault.fault) && fault.start_ns <= found_ns)?;
     let end_ns = found_ns.min(fault.stop_ns.unwrap_or(u64::MAX));
     Some((
@@ -210,8 +205,8 @@ fn last_walk<'a>(report: &Report, steps: &'a [Step]) -> Option<(&'a Step, Durati
 
 /// Returns the last few moves that can have caused the violation. A write is usually lost in the move after its own, but
 /// may be read much later. A run of an earlier release has no moves.
-fn windows(dir: &Path, report: &Report) -> Vec<Vec<Move>> {
-    let (Ok(made), Some(finding)) = (MadeMoves::load_within(dir, MadeMoves::FILE), report.findings.first()) else {
+fn windows(run: &Reproduction) -> Vec<Vec<Move>> {
+    let (Ok(made), Some(finding)) = (MadeMoves::load_within(&run.dir, MadeMoves::FILE), run.finding()) else {
         return Vec::new();
     };
     let count_until = |time_ns: u64| made.moves.partition_point(|one| one.time_ns <= time_ns);

@@ -48,10 +48,12 @@ impl VerdictArgs {
     }
 }
 
-/// Returns a run for each failure of the search, campaign or sweep in `dir`. Any other directory stands for itself.
-pub(crate) fn failing_runs(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
+/// Returns a run for each failure of the search, campaign or sweep in `dir`, with the failure's ID if the summary has one.
+/// Any other directory stands for itself.
+pub(crate) fn failing_runs(dir: &Path) -> anyhow::Result<Vec<(PathBuf, Option<String>)>> {
+    let itself = vec![(dir.to_owned(), None)];
     if !dir.join(SUMMARY_FILE).exists() {
-        return Ok(vec![dir.to_owned()]);
+        return Ok(itself);
     }
 
     if let Ok(sweep) = SweepSummary::load_within(dir, SUMMARY_FILE) {
@@ -64,28 +66,29 @@ pub(crate) fn failing_runs(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
             .failing
             .iter()
             .filter_map(|seed| Path::new(seed.dir.as_ref()?).file_name());
-        let runs = names.map(|name| seeds.join(name)).collect_vec();
-        return Ok(if runs.is_empty() { vec![dir.to_owned()] } else { runs });
+        let runs = names.map(|name| (seeds.join(name), None)).collect_vec();
+        return Ok(if runs.is_empty() { itself } else { runs });
     }
 
     let summary = CampaignSummary::load_within(dir, SUMMARY_FILE)?;
     let distinct = summary.failures.iter().filter(|failure| {
         !matches!(failure.status, FailureStatus::Follows | FailureStatus::Gone) && failure.property != "harness"
     });
-    let runs = distinct
-        .filter_map(|failure| failure.examples.iter().find_map(|run| run.dir.as_deref()))
-        .map(Path::new);
+    let runs = distinct.filter_map(|failure| {
+        let run = failure.examples.iter().find_map(|run| run.dir.as_deref())?;
+        Some((Path::new(run), &failure.id))
+    });
 
     // The runs of a sweep are beside its directory, and all others inside.
     let (root, way_up) = match summary.block {
         NO_BLOCK => (dir.join("../..").canonicalize()?, "../.."),
         _ => (dir.to_owned(), ""),
     };
-    let runs = runs.filter_map(|run| run.strip_prefix(way_up).ok());
+    let runs = runs.filter_map(|(run, id)| Some((run.strip_prefix(way_up).ok()?, id)));
 
     // The summary may come from another person.
-    let inside = runs.filter(|run| run.components().all(|part| matches!(part, Component::Normal(_))));
-    let runs = inside.unique().map(|run| root.join(run)).collect_vec();
+    let inside = runs.filter(|(run, _)| run.components().all(|part| matches!(part, Component::Normal(_))));
+    let runs = inside.map(|(run, id)| (root.join(run), Some(id.clone()))).collect_vec();
     anyhow::ensure!(
         !runs.is_empty(),
         "{} has no failing run: {}",

@@ -14,8 +14,9 @@ const WIDTH_MAX: usize = 120;
 const WIDTH_MIN: usize = 40;
 
 /// Prefixes of lines that people copy, and of JSON. These lines are not wrapped, because the line break would be copied too.
-const WHOLE: [&str; 8] = [
+const WHOLE: [&str; 9] = [
     "{",
+    "save: ",
     "next, run: ",
     "repeat: ",
     "report: ",

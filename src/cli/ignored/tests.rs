@@ -12,8 +12,8 @@ const ALWAYS_APPLIED: &[(&str, &str)] = &[
     ("search", "budget jobs shard list out resume baseline only-new fail-on"),
     ("crash-test", "jobs expect-fail fail-on open json"),
     ("report", "open all"),
-    ("rerun", "trust system repeat dry-run save open"),
-    ("shrink", "trust system budget open"),
+    ("rerun", "failure trust system repeat dry-run save open"),
+    ("shrink", "failure trust system budget open"),
     (
         "campaign",
         "system block shard budget jobs list out resume baseline only-new fail-on",

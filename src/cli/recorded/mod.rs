@@ -4,4 +4,6 @@ pub(super) mod replay;
 pub(super) mod report;
 pub(super) mod rerun;
 pub(super) mod reseed;
+mod save;
+mod selection;
 pub(super) mod shrink;

@@ -10,7 +10,9 @@ use std::process::Command;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
 use itertools::Itertools as _;
-use tribunal_batch::campaigns::Regression;
+use tribunal_batch::batch::choice::ChosenFailure;
+use tribunal_batch::batch::recurrence::Recurrence;
+use tribunal_batch::shrink::processes::is_process_run;
 use tribunal_harness::backend::simulation::record::PLAN_FILE;
 use tribunal_harness::config::RunConfig;
 use tribunal_harness::config::settings::secrets::redact_argument;
@@ -19,75 +21,43 @@ use tribunal_harness::support::program::{self, program};
 use tribunal_harness::verdict::outcome::exit_code;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Manifest, Record as _, Report};
+use tribunal_reports::tested_system::{FileState, NamedFile, TestedSystem};
 use tribunal_reports::{plural, shell_word};
 use tribunal_world_process::System;
 
-use crate::cli::console::{output, results};
+use super::save;
+use super::selection::{CRASH_STATE_FILE, RunSelectionArgs, SelectedRun};
+use crate::cli::console::{output, terminal};
 use crate::cli::exit::{CommandResult, usage_error};
+use crate::cli::run::TerminalTestRunner;
 
-/// The flags of `tribunal rerun` and `tribunal shrink` that choose a run.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct RunSelectionArgs {
-    /// Directory of a run, a search or a campaign [default: the newest]
-    dir: Option<PathBuf>,
-    /// Allow starting the programs that the run names, such as those of a system file
-    #[arg(long)]
-    trust: bool,
-    /// Test this system instead, for example a version with a fix
-    #[arg(long, value_name = "SYSTEM")]
-    pub(in crate::cli) system: Option<String>,
-    /// Directory that holds the runs [default: runs; `rerun DIR` writes next to DIR]
-    #[arg(long, value_name = "DIR")]
-    runs_dir: Option<PathBuf>,
-    /// Open the report in your browser
-    #[arg(long)]
-    pub(in crate::cli) open: bool,
+/// Returns the settings that repeat the run in `dir`.
+pub(super) fn settings(choice: &RunSelectionArgs, dir: &Path) -> anyhow::Result<RunConfig> {
+    let mut command = RerunCommand::load(dir, dir, None)?;
+    ensure!(
+        matches!(command.kind, RunKind::Processes | RunKind::Simulation),
+        "`{} run` did not make it",
+        program()
+    );
+    command.prepare_for_this_directory(choice, dir)?;
+    let system = choice.system.iter().map(|system| format!("--system={system}"));
+    let mut settings = RunConfig::parse_words(system.chain(command.untrusted))?;
+    settings.write_into(choice.runs_dir().to_owned());
+    settings.repeating(dir)
 }
 
-impl RunSelectionArgs {
-    /// Returns the directory that holds the runs.
-    pub(crate) fn runs_dir(&self) -> &Path {
-        self.runs_dir.as_deref().unwrap_or(Path::new("runs"))
-    }
+/// Returns the arguments after `tribunal quorum` that repeat the test in `dir`, or `None` for another kind of test.
+pub(super) fn quorum_arguments(choice: &RunSelectionArgs, dir: &Path) -> anyhow::Result<Option<Vec<String>>> {
+    let Some(mut command) = RerunCommand::of_quorum(dir) else {
+        return Ok(None);
+    };
+    command.prepare_for_this_directory(choice, dir)?;
+    let system = choice.system.iter().map(|system| format!("--system={system}"));
+    Ok(Some(command.words.into_iter().skip(1).chain(system).collect()))
+}
 
-    /// Returns the chosen run, or a run for each failure of the chosen search or campaign. There is at least one.
-    fn selected_run_dirs(&self) -> anyhow::Result<Vec<PathBuf>> {
-        if let Some(dir) = &self.dir {
-            return results::failing_runs(dir);
-        }
-        let dir = self.runs_dir().join(results::newest_run(self.runs_dir())?.path);
-        status!("using the newest run, {}", dir.display());
-        results::failing_runs(&dir)
-    }
-
-    /// Returns the first of [`RunSelectionArgs::selected_run_dirs`], and names the others.
-    pub(crate) fn first_selected_run_dir(&self) -> anyhow::Result<PathBuf> {
-        let mut dirs = self.selected_run_dirs()?;
-        let first = dirs.remove(0);
-        if !dirs.is_empty() {
-            status!("using the first of {} failures; the next ones are in:", dirs.len() + 1);
-            for dir in dirs.iter().take(OTHER_FAILURES_SHOWN) {
-                status!("  {}", dir.display());
-            }
-        }
-        Ok(first)
-    }
-
-    /// Returns the settings that repeat the run in `dir`.
-    pub(crate) fn settings(&self, dir: &Path) -> anyhow::Result<RunConfig> {
-        let mut command = RerunCommand::load(dir, dir, None)?;
-        ensure!(
-            matches!(command.kind, RunKind::Processes | RunKind::Simulation),
-            "`{} run` did not make it",
-            program()
-        );
-        command.replace_system(self)?;
-        command.require_trust(self.trust)?;
-        let system = self.system.iter().map(|system| format!("--system={system}"));
-        let mut settings = RunConfig::parse_words(system.chain(command.untrusted))?;
-        settings.write_into(self.runs_dir().to_owned());
-        settings.repeating(dir)
-    }
+pub(super) fn is_quorum_test(dir: &Path) -> bool {
+    RerunCommand::of_quorum(dir).is_some()
 }
 
 /// Flags of `tribunal rerun`.
@@ -130,14 +100,6 @@ struct RerunCommand {
     /// The arguments that could start a program or write a file, with their flags.
     untrusted: Vec<String>,
 }
-
-/// Number of runs with which `--save` measures the rate of a failure, unless `--repeat` sets it.
-const MEASURING_RUNS: u32 = 5;
-
-const OTHER_FAILURES_SHOWN: usize = 10;
-
-/// The file that marks the directory of a finding whose crash state can be started again.
-const CRASH_STATE_FILE: &str = "crash-state.json";
 
 /// The commands that are repeated as they were recorded.
 const RECORDED: [&str; 4] = ["check", "explore", "quorum", "simulate"];
@@ -198,6 +160,75 @@ impl RerunCommand {
         recipe(RunKind::Recorded, current, untrusted_flags(words))
     }
 
+    fn of_quorum(dir: &Path) -> Option<Self> {
+        let report = Report::load_within(dir, "report.json").ok()?;
+        let command = Self::load(dir, dir, Some(&report)).ok()?;
+        (command.words[0] == "quorum").then_some(command)
+    }
+
+    /// Applies `--system` and `--trust`, and makes the paths of system files work in the current directory.
+    fn prepare_for_this_directory(&mut self, choice: &RunSelectionArgs, dir: &Path) -> anyhow::Result<()> {
+        self.replace_system(choice)?;
+        let absolute = dir.canonicalize()?;
+        match self.working_directory(&absolute) {
+            Some(base) => self.move_system_files(|_, path| Some(base.join(path))),
+            None => self.use_copies_of_system(dir, Path::new(".")),
+        }
+        self.require_trust(choice.trust)
+    }
+
+    /// Uses the run's copy of each system file that does not exist below `start`, as on another machine.
+    fn use_copies_of_system(&mut self, dir: &Path, start: &Path) {
+        let Some(tested) = TestedSystem::of_run(&start.join(dir)) else {
+            return;
+        };
+        self.move_system_files(|flag, path| {
+            let copy = tested.copies.get(flag).filter(|_| !start.join(path).exists())?;
+            tribunal_history::file::within(&start.join(dir), copy).ok()??;
+
+            let copy = dir.join(copy);
+            status!(
+                "{} is not here, so this uses the run's copy, {}",
+                path.display(),
+                copy.display()
+            );
+            let is_there = |file: &NamedFile| start.join(copy.with_file_name(&file.path)).exists();
+            let differing = tested
+                .files
+                .iter()
+                .filter(|file| file.state == FileState::Redacted || !is_there(file));
+            for difference in differing.filter_map(NamedFile::describe_difference) {
+                say!("warning: {difference}");
+            }
+            Some(copy)
+        });
+    }
+
+    /// Replaces the paths of system files for which `moved` returns another one. It gets the name of the flag too.
+    fn move_system_files(&mut self, moved: impl Fn(&str, &Path) -> Option<PathBuf>) {
+        const EXTENSION: &str = ".toml";
+
+        for argument in &mut self.untrusted {
+            let Some((flag @ ("--system" | "--upgrade-to"), value)) = argument.split_once('=') else {
+                continue;
+            };
+            let end = value.to_ascii_lowercase().find(&format!("{EXTENSION}:"));
+            let (path, options) = value.split_at(end.map_or(value.len(), |start| start + EXTENSION.len()));
+            let is_file = path.to_ascii_lowercase().ends_with(EXTENSION);
+            let Some(path) = is_file
+                .then(|| moved(flag.trim_prefix("--"), Path::new(path)))
+                .flatten()
+            else {
+                continue;
+            };
+
+            let replacement = format!("{flag}={}{options}", path.display());
+            self.words = without_flags(&self.words, &[flag]);
+            self.words.push(replacement.clone());
+            *argument = replacement;
+        }
+    }
+
     /// Removes the recorded system if `--system` names another one.
     fn replace_system(&mut self, choice: &RunSelectionArgs) -> anyhow::Result<()> {
         if choice.system.is_none() {
@@ -226,7 +257,6 @@ impl RerunCommand {
 
     /// Applies the flags of `tribunal rerun`. The new run goes into `runs_dir`, under `name` if that is known.
     fn apply_rerun_flags(&mut self, args: &RerunArgs, runs_dir: &Path, name: Option<&str>) -> anyhow::Result<()> {
-        self.replace_system(&args.run)?;
         self.require_trust(args.run.trust || args.dry_run)?;
         let mut flags = Vec::from_iter(args.run.system.iter().map(|system| format!("--system={system}")));
         let is_renamed = args.flags.iter().any(|flag| flag.starts_with("--name"));
@@ -278,11 +308,33 @@ impl RerunCommand {
 /// Runs `tribunal rerun`.
 pub(crate) fn run(args: &RerunArgs) -> CommandResult {
     if let Some(campaign) = &args.save {
-        return save_regressions(args, campaign).map_err(usage_error);
+        return save::save_regressions(&args.run, args.repeat, campaign).map_err(usage_error);
     }
 
-    let dir = args.run.first_selected_run_dir().map_err(usage_error)?;
-    let prepared = build_rerun_arguments(args, &dir).with_context(|| format!("cannot repeat {}", dir.display()));
+    let SelectedRun { mut dir, failure } = args.run.first_selected_run().map_err(usage_error)?;
+    let context = format!("cannot repeat {}", dir.display());
+    if args.run.failure.is_some() {
+        let report = Report::load_within(&dir, "report.json").context(context.clone());
+        let report = report.map_err(usage_error)?;
+        let chosen = ChosenFailure::of_run(&report, &dir, failure.as_deref()).context(context.clone());
+        let (chosen, violation) = chosen.map_err(usage_error)?;
+
+        // A crash state shows only its own failure, and the other kinds of test go on after any failure.
+        let finding = violation
+            .finding
+            .map(|index| dir.join(format!("findings/{}", index + 1)));
+        match finding.filter(|finding| finding.join(CRASH_STATE_FILE).exists() && args.run.system.is_none()) {
+            Some(finding) => dir = finding,
+            None if is_process_run(&dir) && !args.dry_run => {
+                return look_for_failure(args, &dir, chosen)
+                    .context(context)
+                    .map_err(usage_error);
+            }
+            None => {}
+        }
+    }
+
+    let prepared = build_rerun_arguments(args, &dir).context(context);
     let (words, working_directory) = prepared.map_err(usage_error)?;
     let shown = words.iter().map(|word| shell_word(&redact_argument(word))).join(" ");
     let mut line = format!("{} {shown}", program());
@@ -300,48 +352,48 @@ pub(crate) fn run(args: &RerunArgs) -> CommandResult {
     Err(anyhow!(error).context("cannot start the run").into())
 }
 
-/// Adds each of the chosen failures to a campaign file.
-fn save_regressions(args: &RerunArgs, campaign: &Path) -> anyhow::Result<u8> {
-    let file = shell_word(&campaign.to_string_lossy());
-    for mut dir in args.run.selected_run_dirs()? {
-        // A fixed store writes other files, so the whole crash test is kept in place of one state.
-        if dir.join(CRASH_STATE_FILE).exists() {
-            dir.push("../..");
-        }
+/// Repeats a run on real processes past its other failures, and says how often the chosen one recurs.
+fn look_for_failure(args: &RerunArgs, dir: &Path, chosen: ChosenFailure) -> anyhow::Result<u8> {
+    ensure!(
+        args.flags.is_empty() && !args.run.open,
+        "--failure cannot be combined with --open or further flags; leave them out"
+    );
+    let settings = settings(&args.run, dir)?;
+    let id = chosen.id.to_string();
+    let mut recurrence = Recurrence::new(chosen);
+    let rate = recurrence.measure(&settings, args.repeat.unwrap_or(1), &mut TerminalTestRunner)?;
 
-        let context = || format!("cannot save {}", dir.display());
-        let settings = args.run.settings(&dir).with_context(context)?;
-        let mut regression = Regression::new(&dir, &settings, campaign).with_context(context)?;
-        let name = regression.name().to_owned();
-        if regression.is_saved()? {
-            answer!("{file} already has {name}");
-            continue;
-        }
+    let runs = plural(rate.map_or(0, |rate| rate.runs).into(), "run");
+    let (outcome, headline) = match rate {
+        None => (RunOutcome::Interrupted, format!("the search for {id} has not ended")),
+        Some(rate) if rate.failed > 0 => (
+            RunOutcome::Violation,
+            format!("{id} recurred in {} of {runs}", rate.failed),
+        ),
+        Some(rate) if rate.runs == 0 => (
+            recurrence.worst_outcome(),
+            format!("no run had the chance to show {id}"),
+        ),
+        Some(_) if recurrence.has_met_other_failures() => (
+            RunOutcome::Violation,
+            format!("{id} did not recur in {runs}, but other failures occurred"),
+        ),
+        Some(_) => (recurrence.worst_outcome(), format!("{id} did not recur in {runs}")),
+    };
 
-        let measured = regression.measure(
-            args.repeat.unwrap_or(MEASURING_RUNS),
-            &mut crate::cli::run::TerminalTestRunner,
-        );
-        let Some(rate) = measured.with_context(context)? else {
-            answer!("INTERRUPTED  {name} was not saved");
-            return Ok(exit_code(RunOutcome::Interrupted));
-        };
-        regression.save(rate)?;
+    // Runs that could not show the failure prove no fix.
+    let is_unproved = outcome == RunOutcome::Pass && rate.is_some_and(|rate| rate.runs == 0);
+    let outcome = if is_unproved { RunOutcome::Inconclusive } else { outcome };
 
-        if rate.failed == 0 {
-            say!(
-                "warning: {name} did not recur, so its test may miss it; unless it is already fixed, remove the table and raise --repeat"
-            );
-        }
-        let repetitions = plural(rate.repetitions().into(), "run");
-        answer!(
-            "added {name} to {file} with {repetitions}; it recurred in {} of {}",
-            rate.failed,
-            rate.runs
-        );
-    }
-    answer!("next, run: {} campaign {file}", program());
-    Ok(0)
+    let mut lines = recurrence.describe_others();
+    lines.extend(
+        recurrence
+            .example()
+            .map(|dir| format!("report: {}/report.html", dir.display())),
+    );
+    lines.push(format!("{}  {headline}", terminal::verdict(outcome)));
+    terminal::print_closing_lines(&lines.join("\n"));
+    Ok(exit_code(outcome))
 }
 
 /// Returns the arguments that repeat the run, and the directory to start in if it is not the current one.
@@ -375,6 +427,9 @@ fn build_rerun_arguments(args: &RerunArgs, dir: &Path) -> anyhow::Result<(Vec<St
         (None, None) => PathBuf::from("runs"),
     };
     let mut recipe = RerunCommand::load(&absolute, &relative(&absolute), report.as_ref())?;
+    recipe.replace_system(&args.run)?;
+    recipe.use_copies_of_system(&relative(&absolute), &start);
+
     // Another version of the system would write other files, so it gets the whole test.
     let first_finding = || first_cluster_crash_state(&absolute).filter(|_| args.run.system.is_none());
     if let Some(finding) = finding.or_else(first_finding) {

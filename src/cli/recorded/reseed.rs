@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use itertools::Itertools as _;
 use tribunal_history::Event;
 
-use tribunal_batch::batch::recurrence::{first_finding, has_recurred, main_failure};
+use tribunal_batch::batch::choice::main_failure;
+use tribunal_batch::batch::recurrence::{first_finding, has_recurred};
 use tribunal_batch::reseed::{FailureRate, curve, step};
 use tribunal_harness::backend::Test;
 use tribunal_harness::backend::simulation::run::{RunOptions, run_in_memory};

@@ -4,19 +4,25 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow};
 use clap::Args;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Manifest, Record as _, Report, SimulatedPlan, Step};
+use tribunal_reports::stored::Commands;
+use tribunal_reports::tested_system::needs_line;
+use tribunal_reports::{archive_command, shell_word};
 
 use super::rerun;
+use super::selection::{CRASH_STATE_FILE, RunSelectionArgs, SelectedRun};
 use crate::cli::console::{results, terminal};
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
 use crate::cli::run::TerminalTestRunner;
 use crate::cli::values::positive_duration;
 use crate::cli::warn_if_debug_build;
-use tribunal_batch::batch::recurrence::{has_recurred, main_failure};
+use tribunal_batch::batch::choice::{ChoiceError, ChosenFailure, Violation};
+use tribunal_batch::batch::recurrence::has_recurred;
+use tribunal_batch::shrink::processes::ShrinkResult;
 use tribunal_batch::shrink::{RunSize, TrialRun, processes, shrink};
 use tribunal_harness::backend::Test;
 use tribunal_harness::backend::simulation::record;
@@ -25,38 +31,51 @@ use tribunal_harness::backend::simulation::run::{InMemoryRun, RunOptions, run_in
 use tribunal_harness::execution::Quiet;
 use tribunal_harness::output::{RenderedTest, run_dir};
 use tribunal_harness::support::counted;
-use tribunal_harness::verdict::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
+use tribunal_harness::support::program::program;
+use tribunal_harness::verdict::outcome::{ExitPolicy, exit_code};
 
 /// Flags of `tribunal shrink`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ShrinkArgs {
     #[command(flatten)]
-    run: rerun::RunSelectionArgs,
+    run: RunSelectionArgs,
     /// Time limit [default: 60s for a simulated run, 15m for real processes]
     #[arg(long, value_parser = positive_duration, value_name = "TIME")]
     budget: Option<Duration>,
 }
 
 impl ShrinkArgs {
-    /// Prints the smallest failing run, and returns the exit code.
-    fn finish(&self, dir: &Path, repeat: &str, headline: &str) -> u8 {
-        let (verdict, code) = match interrupt::was_requested() {
-            true => (
-                format!("INTERRUPTED  the smallest failure so far: {headline}"),
-                exit_code(RunOutcome::Interrupted),
-            ),
-            false => (format!("FAIL  {headline}"), 0),
-        };
-        self.print_closing_lines(dir, repeat, &verdict);
-        code
-    }
-
-    fn print_closing_lines(&self, dir: &Path, repeat: &str, verdict: &str) {
+    /// Prints the smallest failing run, and returns the exit code. `failure` is its ID, unless it is the run's own choice.
+    fn finish(&self, dir: &Path, report: &Report, failure: Option<&str>) -> u8 {
         let page = dir.join("report.html");
         if self.run.open {
             results::open_in_browser(&page);
         }
-        terminal::print_closing_lines(&format!("report: {}\nrepeat: {repeat}\n{verdict}", page.display()));
+
+        let mut repeat = rerun::repeat_command(dir, report);
+        repeat.extend(failure.map(|id| format!(" --failure {}", shell_word(id))));
+        let mut lines = Vec::from_iter(needs_line(dir));
+        lines.extend([format!("report: {}", page.display()), format!("repeat: {repeat}")]);
+
+        // A campaign file cannot have a server's URL.
+        let has_url = Manifest::load_within(dir, "run.json").is_ok_and(|run| run.config.contains_key("url"));
+        if report.verdict.outcome == RunOutcome::Violation && !has_url && Commands::of(report).rust_test().is_none() {
+            lines.push(format!("save: {repeat} --save regressions.toml"));
+        }
+        lines.push(archive_command(&dir.display().to_string()));
+
+        let headline = failure.unwrap_or(&report.verdict.headline);
+        let is_interrupted = interrupt::was_requested();
+        lines.push(match is_interrupted {
+            true => format!("INTERRUPTED  the smallest failure so far: {headline}"),
+            false => format!("{}  {headline}", tribunal_reports::verdict(report)),
+        });
+        terminal::print_closing_lines(&lines.join("\n"));
+        if is_interrupted {
+            exit_code(RunOutcome::Interrupted)
+        } else {
+            0
+        }
     }
 }
 
@@ -70,43 +89,111 @@ const NEEDS_NO_FAULTS: &str = "the failure occurs without any injected fault";
 
 /// Runs `tribunal shrink`. Returns 0 even if no run is smaller.
 pub(crate) fn run(args: ShrinkArgs) -> CommandResult {
-    let dir = args.run.first_selected_run_dir().map_err(usage_error)?;
-    let rejected = |error: anyhow::Error| usage_error(error.context(format!("cannot shrink {}", dir.display())));
-    if !processes::is_process_run(&dir) {
-        return Ok(shrink_simulation(&args, record::load_test(&dir).map_err(rejected)?)?);
+    let SelectedRun { mut dir, failure } = args.run.first_selected_run().map_err(usage_error)?;
+    if dir.join(CRASH_STATE_FILE).exists() {
+        dir.push("../..");
     }
+    let rejected = |error: anyhow::Error| usage_error(error.context(format!("cannot shrink {}", dir.display())));
+    let is_quorum_test = rerun::is_quorum_test(&dir);
+    if !processes::is_process_run(&dir) && !is_quorum_test {
+        return shrink_simulation(&args, record::load_test(&dir).map_err(rejected)?, failure.as_deref());
+    }
+
     let report = Report::load_within(&dir, "report.json").map_err(|error| rejected(error.into()))?;
-    let reason = match Manifest::load_within(&dir, "run.json")?
-        .config
-        .contains_key("crash-test")
-    {
-        true => Some("a crash test has already reduced each finding to its simplest state"),
+    let (chosen, _) = match ChosenFailure::of_run(&report, &dir, failure.as_deref()) {
+        // What is wrong with the command comes before what is wrong with the run.
+        Err(ChoiceError::NoViolation(_)) if !is_quorum_test && let Err(error) = rerun::settings(&args.run, &dir) => {
+            Err(error)
+        }
+        chosen => chosen.map_err(anyhow::Error::from),
+    }
+    .map_err(rejected)?;
+    let flags = Manifest::load_within(&dir, "run.json")
+        .map(|run| run.config)
+        .unwrap_or_default();
+    let reasons = [
+        (
+            is_quorum_test,
+            "each probe of the quorum has only the faults that it needs",
+        ),
+        (
+            flags.contains_key("crash-test"),
+            "a crash test has already reduced each finding to its simplest state",
+        ),
+        (
+            flags.contains_key("bandwidth"),
+            "its only fault is the limit on every link",
+        ),
         // The recorded run says nothing about another system.
-        false if args.run.system.is_some() => None,
-        false => (report.faults.is_empty() && !report.findings.is_empty()).then_some(NEEDS_NO_FAULTS),
-    };
-    if let Some(reason) = reason {
+        (report.faults.is_empty() && args.run.system.is_none(), NEEDS_NO_FAULTS),
+    ];
+    let named = id_unless_main(&chosen, &report, &dir);
+    if let Some((_, reason)) = reasons.into_iter().find(|(applies, _)| *applies) {
         answer!("nothing to shrink: {reason}");
-        args.print_closing_lines(
-            &dir,
-            &rerun::repeat_command(&dir, &report),
-            &format!("{}  {}", tribunal_reports::verdict(&report), report.verdict.headline),
-        );
-        return Ok(0);
+        return Ok(args.finish(&dir, &report, named.as_deref()));
     }
 
     let budget = args.budget.unwrap_or(BUDGETS[1]);
-    let settings = args.run.settings(&dir).map_err(rejected)?;
-    let shrunk = processes::shrink(&dir, &settings, budget, &mut TerminalTestRunner);
-    let (shrunk, is_interrupted) = shrunk.map_err(rejected)?;
-    if is_interrupted && shrunk.failure.is_none() {
-        return Ok(args.finish(&dir, &rerun::repeat_command(&dir, &report), &report.verdict.headline));
+    let settings = rerun::settings(&args.run, &dir).map_err(rejected)?;
+    let shrunk = processes::shrink(&dir, failure.as_deref(), &settings, budget, &mut TerminalTestRunner);
+    let shrunk = shrunk.map_err(rejected)?;
+    if let Some((report, dir)) = &shrunk.failure {
+        print_smaller_test(&shrunk);
+        for line in shrunk.recurrence.describe_others() {
+            answer!("{line}");
+        }
+        let (chosen, _) = ChosenFailure::of_run(report, dir, None).context("the smaller test has not failed")?;
+        return Ok(args.finish(dir, report, id_unless_main(&chosen, report, dir).as_deref()));
     }
+
+    for line in shrunk.recurrence.describe_others() {
+        answer!("{line}");
+    }
+    if shrunk.is_interrupted {
+        return Ok(args.finish(&dir, &report, named.as_deref()));
+    }
+    answer!("INCONCLUSIVE  {}", explain_no_recurrence(&shrunk));
+    Ok(exit_code(RunOutcome::Inconclusive))
+}
+
+/// Returns the ID of the chosen failure if the run has others too, which its headline and its exit code may be about.
+fn id_unless_main(chosen: &ChosenFailure, report: &Report, dir: &Path) -> Option<String> {
+    let all = Violation::load_all(report, dir);
+    let is_main = all.first().is_some_and(|main| main.id == chosen.id) && !chosen.has_known_others();
+    (!is_main && all.len() > 1).then(|| chosen.id.to_string())
+}
+
+/// Says what kept the tries from showing the failure, with the remedy.
+fn explain_no_recurrence(shrunk: &ShrinkResult) -> String {
+    let recurrence = &shrunk.recurrence;
+    let id = &recurrence.failure.id;
+    let decided = shrunk.runs.saturating_sub(recurrence.preempted);
+    let mut clauses = vec![match decided {
+        0 => format!("no try had the chance to show {id}"),
+        runs => format!("{id} did not recur in {}", counted(runs as usize, "run")),
+    }];
+
+    let errors = recurrence.error_count();
+    if errors > 0 {
+        clauses.push(format!(
+            "{} ended with a harness error, so fix that first",
+            counted(errors as usize, "run")
+        ));
+    }
+    if recurrence.has_met_other_failures() {
+        clauses.push("the tries met other failures instead, so shrink or fix those first".to_owned());
+    }
+    if shrunk.ran_out_of_time {
+        clauses.push("raise --budget to try more".to_owned());
+    } else if clauses.len() == 1 {
+        clauses.push(format!("`{} rerun --repeat 10` measures how rare it is", program()));
+    }
+    clauses.join("; ")
+}
+
+/// Prints the faults that are left, and how certain it is that all of them are needed.
+fn print_smaller_test(shrunk: &ShrinkResult) {
     let runs = counted(shrunk.runs as usize, "run");
-    let Some((headline, dir)) = &shrunk.failure else {
-        answer!("INCONCLUSIVE  the failure did not recur in {runs}; raise --budget to try more");
-        return Ok(exit_code(RunOutcome::Inconclusive));
-    };
     let [before, after] = [
         (shrunk.faults_before, shrunk.triggers_before),
         (shrunk.steps.len(), shrunk.triggers.len()),
@@ -118,17 +205,20 @@ pub(crate) fn run(args: ShrinkArgs) -> CommandResult {
     let failed = shrunk.confirmed;
     let of = shrunk.confirmations;
     let rate = (of > 0).then(|| format!("; the smaller test failed {failed} of {of} times"));
-    match shrunk.walk() {
+    match shrunk.walk {
         Some(_) if before == after => answer!("shortened the walk in {runs}"),
         _ => answer!("from {before} to {after} in {runs}{}", rate.unwrap_or_default()),
     }
     print_faults(&shrunk.steps);
     for trigger in &shrunk.triggers {
-        answer!("  --trigger {}", tribunal_reports::shell_word(trigger));
+        answer!("  --trigger {}", shell_word(trigger));
     }
     if shrunk.steps.is_empty() && shrunk.triggers.is_empty() {
-        answer!("{NEEDS_NO_FAULTS}");
-    } else if let Some(walk) = shrunk.walk() {
+        match shrunk.needs_late_faults {
+            true => answer!("the failure needs only the final restart or the probes after the workload"),
+            false => answer!("{NEEDS_NO_FAULTS}"),
+        }
+    } else if let Some(walk) = shrunk.walk {
         let rate = format!(
             "{} in {} s",
             counted(walk.failures as usize, "time"),
@@ -141,21 +231,22 @@ pub(crate) fn run(args: ShrinkArgs) -> CommandResult {
                 counted(moves, "move")
             ),
         }
-    } else if is_interrupted && shrunk.ran_out_of_time() {
+    } else if shrunk.is_interrupted && shrunk.ran_out_of_time {
         answer!("some of these faults may be unnecessary");
-    } else if shrunk.ran_out_of_time() {
+    } else if shrunk.ran_out_of_time {
         answer!("the budget ran out, so some of these faults may be unnecessary; raise --budget to go on");
+    } else if shrunk.has_undecided_tries {
+        answer!("some of these faults may be unnecessary, since other failures or errors ended the tries without them");
     } else {
         answer!(
             "removing any one of these faults gave {} passes in a row",
             processes::TRIES
         );
     }
-    Ok(args.finish(dir, shrunk.command(), headline))
 }
 
-fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
-    run_dir::writable(args.run.runs_dir(), FOLDER)?;
+fn shrink_simulation(args: &ShrinkArgs, test: Test, wanted: Option<&str>) -> CommandResult {
+    run_dir::writable(args.run.runs_dir(), FOLDER).map_err(anyhow::Error::from)?;
     if args.run.system.is_some() {
         say!("warning: --system has no effect: a simulation always runs the bundled store");
     }
@@ -174,14 +265,18 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
         answer!("INTERRUPTED  nothing was shrunk yet");
         return Ok(exit_code(RunOutcome::Interrupted));
     }
-    let Some(failure) = main_failure(&first.test) else {
-        say!(
-            "error: nothing to shrink, because the run does not fail: {}",
-            first.test.report.verdict.headline
-        );
-        return Ok(EXIT_USAGE);
-    };
-    status!("failure: {}", first.test.report.verdict.headline);
+    let violations = Violation::all_of(&first.test);
+    if first.test.report.verdict.outcome != RunOutcome::Violation || violations.is_empty() {
+        let headline = &first.test.report.verdict.headline;
+        return Err(usage_error(anyhow!(
+            "nothing to shrink, because the run does not fail: {headline}"
+        )));
+    }
+    let position = wanted.map(|wanted| Violation::position_of(wanted, &violations, &first.test.report));
+    let failure = violations[position.transpose().map_err(usage_error)?.unwrap_or(0)]
+        .id
+        .clone();
+    status!("the run failed: {}", first.test.report.verdict.headline);
     status!("shrinking while preserving the violation of {}", failure.property());
     let shrunk = shrink(&original, &first, &failure, |smaller: &SimulatedPlan| {
         if Instant::now() >= deadline || interrupted.load(Ordering::SeqCst) {
@@ -196,9 +291,9 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
     test.write_into(args.run.runs_dir(), FOLDER);
     let (report, dir, _) = simulated::run_test(&test, &policy, &Quiet, &AtomicBool::new(false), false)?;
     if !has_recurred(&failure, &RenderedTest::load(report.clone(), &dir)?, false) {
-        bail!(
-            "the smaller run in {} does not fail in the same way; this is a bug in Tribunal",
-            dir.display()
+        let dir = dir.display();
+        return Err(
+            anyhow!("the smaller run in {dir} does not fail in the same way; this is a bug in Tribunal").into(),
         );
     }
     answer!(
@@ -212,7 +307,12 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
         answer!("{NEEDS_NO_FAULTS}");
     }
     results::update_index(args.run.runs_dir());
-    Ok(args.finish(&dir, &rerun::repeat_command(&dir, &report), &report.verdict.headline))
+    let mut others = Violation::load_all(&report, &dir).into_iter().enumerate();
+    let shown = others.find(|(_, one)| failure.may_recur_as(&one.id, false));
+    let named = shown
+        .filter(|(position, _)| *position > 0)
+        .map(|(_, one)| one.id.to_string());
+    Ok(args.finish(&dir, &report, named.as_deref()))
 }
 
 /// Prints the faults that are left.

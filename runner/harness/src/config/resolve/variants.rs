@@ -1,4 +1,4 @@
-//! Resolves a run from another one, where no flag can express the difference: a replay, a smaller test, or the run on
+//! Resolves a run from another one, where no flag can express the difference: a replay, or the run on
 //! a server whose abilities are known only after its start. The original stays as it is.
 
 use std::collections::BTreeSet;
@@ -14,7 +14,6 @@ use tribunal_workload::definition::Workload;
 
 use crate::config::Check;
 use crate::config::capabilities::SystemTraits;
-use crate::config::nemesis::trigger::Trigger;
 use crate::config::spec::{RunRecord, RunSpec, TestKind};
 use crate::config::variation::SettingsVariation;
 
@@ -78,31 +77,10 @@ impl RunSpec {
         spec
     }
 
-    /// Returns the run with these moves in each round of its walk.
-    #[cfg(feature = "bundled")]
-    pub fn with_walk_moves(&self, moves: Vec<tribunal_nemesis::walk::plan::Move>) -> Self {
-        let mut spec = self.clone();
-        spec.nemesis.walk_moves = moves;
-        spec
-    }
-
     /// Returns the run with other kinds of fault.
     pub fn with_fault_kinds(&self, kinds: BTreeSet<FaultKind>) -> Self {
         let mut spec = self.clone();
         spec.nemesis.kinds = kinds;
-        spec
-    }
-
-    /// Returns the run with other triggers, if it has any. The nodes keep their kind of disk.
-    pub fn with_triggers(&self, triggers: Vec<Trigger>) -> Self {
-        let mut spec = self.clone();
-        if !spec.nemesis.triggers.triggers.is_empty() {
-            match triggers.as_slice() {
-                [] => spec.record.set_flag("trigger", "none"),
-                triggers => spec.record.set_flag("trigger", &itertools::join(triggers, "\n")),
-            }
-            spec.nemesis.triggers.triggers = triggers;
-        }
         spec
     }
 
