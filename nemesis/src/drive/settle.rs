@@ -5,10 +5,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tribunal_env::Env;
+use tribunal_history::fault::FaultRole;
+use tribunal_history::{Fault, NodeId, Select};
 
 use super::Driver;
+use crate::exclude::{Exclusion, FaultContext};
+use crate::handle::{PlacedFault, StartError};
 use crate::target::{FaultError, OpenChange, Target};
 use crate::wait::{Waited, Watch};
+
+/// The time for which a store may refuse to remove its leader before that is deposed, and the wait for its successor.
+const REFUSAL_PATIENCE: Duration = Duration::from_secs(3);
 
 /// A member change that did not complete in time, although no other fault was active.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,12 +43,60 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
         }
 
         let began = self.now();
-        let target = &self.nemesis.target;
-        let look = async || target.open_change().map_or(Ok(()), Err);
-        if let Waited::Missed(change) = watch.retry(target.settles_within(), look).await {
-            let waited = began..self.now();
-            self.stalled_change = Some(StalledChange { change, waited });
-            self.stop.store(true, Ordering::SeqCst);
+        let end = began + self.nemesis.target.settles_within();
+        loop {
+            let target = &self.nemesis.target;
+            let look = async || target.open_change().map_or(Ok(()), Err);
+            let bound = end.saturating_sub(self.now()).min(REFUSAL_PATIENCE);
+            let Waited::Missed(mut change) = watch.retry(bound, look).await else {
+                return;
+            };
+
+            // Some stores refuse to remove their leader, and expect the operator to replace it first.
+            let is_leader = self.leader_if(change.is_refused).await == Some(change.node);
+            if self.now() >= end {
+                change.is_refused &= !is_leader;
+                let waited = began..self.now();
+                self.stalled_change = Some(StalledChange { change, waited });
+                return self.stop.store(true, Ordering::SeqCst);
+            }
+            if is_leader {
+                self.depose(change.node, watch).await;
+            }
         }
+    }
+
+    /// Hands the leadership over to another node, or else pauses the leader until another one leads.
+    async fn depose(&mut self, leader: NodeId, watch: &Watch<'_, E>) {
+        let target = &self.nemesis.target;
+        let members = target.nodes();
+        let select = |node| Select::Nodes { nodes: vec![node] };
+        let followers = members.iter().copied().filter(|node| *node != leader);
+        let handovers = followers.map(|node| (Fault::TransferLeader { select: select(node) }, node));
+        let mut faults = handovers.chain([(Fault::Pause { select: select(leader) }, leader)]);
+
+        let exclusions = target.exclusions(false);
+        let allowed = faults.find(|(fault, node)| {
+            let forbids =
+                |one: &Exclusion| one.forbids(fault, &[*node], FaultContext::new(&members, Some(leader), &[]));
+            target.abilities().contains(&fault.kind())
+                && target.may_hit(fault, *node)
+                && !exclusions.iter().any(forbids)
+        });
+        let Some((fault, node)) = allowed else { return };
+
+        self.inner_steps += 1;
+        let placed = PlacedFault::new(fault, vec![node]).in_step(FaultRole::WalkMove.step(self.inner_steps));
+        let handle = match self.nemesis.start(placed).await {
+            Ok(handle) => {
+                // The caller's wait goes on in any case, and the history has the result.
+                let has_moved = async || self.leader_if(true).await.filter(|now| *now != leader).ok_or(());
+                let _ = watch.retry(REFUSAL_PATIENCE, has_moved).await;
+                self.nemesis.look_for_proof(&handle).await;
+                handle
+            }
+            Err(StartError { handle, .. }) => handle,
+        };
+        let _ = self.nemesis.undo(&handle).await;
     }
 }
