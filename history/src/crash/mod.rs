@@ -150,6 +150,9 @@ pub struct CrashCause {
     /// A fatal error after the exception, if either of them may have ended the process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     later_error: Option<Box<str>>,
+    /// The source line that raised the exception, if the trace quotes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    statement: Option<Box<str>>,
     /// The last exception, if the process has survived it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     survived: Option<Box<Self>>,
@@ -202,6 +205,11 @@ impl CrashCause {
     /// Returns what else the output says about the place of a Rust panic.
     pub fn place(&self) -> Option<&PanicPlace> {
         self.place.as_deref()
+    }
+
+    /// Returns the source line that raised the exception, if the trace quotes it.
+    pub fn statement(&self) -> Option<&str> {
+        self.statement.as_deref()
     }
 
     /// Returns a fatal error that follows the exception, if either of them may have ended the process.
@@ -331,6 +339,7 @@ fn find_exception<'a>(lines: &'a [&'a str]) -> Option<(CrashCause, Aftermath<'a>
             place: PanicPlace::find(&exception.message, rest),
             error: Some(exception.message),
             site: exception.site,
+            statement: trace::python_statement(&lines[index..]).map(String::into_boxed_str),
             ..CrashCause::default()
         };
         (cause, after)

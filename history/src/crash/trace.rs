@@ -100,6 +100,16 @@ pub(super) fn parse_exception<'a>(lines: &'a [&'a str]) -> Option<Exception<'a>>
     Some(Exception { message, site, rest })
 }
 
+/// Returns the source line in the innermost frame of the program, from a traceback of Python at the first of `lines`.
+pub(super) fn python_statement(lines: &[&str]) -> Option<String> {
+    let (_, rest) = lines
+        .split_first()
+        .filter(|(first, _)| first.starts_with("Traceback "))?;
+    let frames = &rest[..rest.iter().position(|line| !is_indented(line))?];
+    let statement = frames.get(frames.iter().rposition(|line| python_function(line).is_some())? + 1)?;
+    statement.starts_with("    ").then(|| truncate_line(statement))
+}
+
 /// Removes the name of the thread from the first line of a Rust panic or a Java exception, and the place from a panic.
 pub(super) fn without_thread_and_place(error: &str) -> &str {
     if let Some(rest) = error.strip_prefix("Exception in thread \"") {

@@ -76,6 +76,10 @@ impl Cause {
         }
         let later = output.later_error().map(|error| stable_words(error, WORDS_MAX));
         parts.extend(later.map(|words| format!("then-x{:04x}", digest(&words))));
+
+        // An exception that has only a name, such as that of a bare `assert`, can come from several lines of a function.
+        let statement = output.statement().filter(|_| words.len() < 2);
+        parts.extend(statement.map(|line| format!("at-x{:04x}", digest(&[line.to_owned()]))));
         Self {
             parts,
             output: Some(output.clone()),

@@ -222,3 +222,14 @@ fn signal_is_not_explained_by_an_error_that_the_process_has_survived() {
         assert_eq!(cause(status, output).parts().join("/"), name, "{output}");
     }
 }
+
+#[test]
+fn bare_assertions_of_one_function_differ_by_their_text_and_not_by_their_line() {
+    let cause = |line: u32, statement: &str| {
+        let frame = format!("  File \"wal.py\", line {line}, in load\n    {statement}");
+        let output = format!("Traceback (most recent call last):\n{frame}\nAssertionError\n");
+        Cause::of_output(&CrashCause::from_output(&output, Termination::Code(1)))
+    };
+    assert_eq!(cause(4, "assert log"), cause(9, "assert log"));
+    assert_ne!(cause(4, "assert log"), cause(4, "assert term > 0"));
+}
