@@ -15,6 +15,9 @@ use super::run::FinishedRun;
 use crate::support::counted;
 use crate::verdict::{Assessed, Assessment, BuiltInProperty, Cause};
 
+/// Number of misses in a row that an earlier effect does not make up for. A correct store may drop a few handovers.
+const MISSES_MIN: usize = 6;
+
 /// Returns the property that member changes complete, and a gap for each action whose effect could not be observed.
 pub(super) fn properties(run: FinishedRun<'_>, faults: &[FaultSummary], events: &[Event]) -> Vec<Assessed> {
     let FinishedRun { spec, seen, load, .. } = run;
@@ -63,16 +66,24 @@ fn assess_member_changes(seen: &Observations, faults: &[FaultSummary]) -> Option
     })
 }
 
-/// Returns a gap for each declared kind of fault that a walk has tried without any effect. No other property counts the
-/// faults within a walk.
+/// Returns a gap for each declared kind of fault that has had no effect in a walk, or has stopped having any. No other
+/// property counts the faults within a walk.
 fn ineffective_moves(faults: &[FaultSummary], is_declared: impl Fn(FaultKind) -> bool) -> Vec<Assessment> {
-    let has_worked = |kind| faults.iter().any(|fault| fault.kind == kind && fault.effective);
     let moves = faults.iter().rev().filter(|fault| fault.role() == FaultRole::WalkMove);
-    let missed = moves.filter(|fault| is_declared(fault.kind) && !has_worked(fault.kind));
-    missed
-        .unique_by(|fault| fault.kind.name())
-        .map(|fault| Assessment::untested(format!("every `[fault.{}]` had {}", fault.kind, fault.detail)))
-        .collect()
+    let last_moves = moves
+        .filter(|fault| is_declared(fault.kind))
+        .unique_by(|fault| fault.kind.name());
+    let gaps = last_moves.filter_map(|last| {
+        let mut of_kind = faults.iter().rev().filter(|fault| fault.kind == last.kind);
+        match of_kind.position(|fault| fault.effective) {
+            None => Some(format!("every `[fault.{}]` had {}", last.kind, last.detail)),
+            Some(misses @ MISSES_MIN..) => {
+                Some(format!("the last {misses} `[fault.{}]` had {}", last.kind, last.detail))
+            }
+            Some(_) => None,
+        }
+    });
+    gaps.map(Assessment::untested).collect()
 }
 
 fn length_of(span_ns: &Range<u64>) -> Duration {
@@ -124,11 +135,14 @@ mod tests {
     }
 
     #[test]
-    fn declared_handover_needs_one_effect() {
+    fn declared_handover_must_keep_having_an_effect() {
         let handover = |effective| walk_move(Fault::TransferLeader { select: Select::All }, effective);
         let missed = [handover(false), handover(false)];
         assert_eq!(ineffective_moves(&missed, |_| true).len(), 1);
         assert!(ineffective_moves(&missed, |_| false).is_empty());
         assert!(ineffective_moves(&[handover(true), handover(false)], |_| true).is_empty());
+
+        let stopped = Vec::from_iter((0..=MISSES_MIN).map(|number| handover(number == 0)));
+        assert_eq!(ineffective_moves(&stopped, |_| true).len(), 1);
     }
 }
