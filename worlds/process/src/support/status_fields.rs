@@ -140,10 +140,14 @@ pub(crate) fn parse_leader(text: &str, find_node: impl Fn(&str) -> Option<NodeId
     }
 }
 
-/// Accepts the names in common libraries, such as `StateLeader` and `PreCandidate`.
+/// Accepts the names in common libraries, such as `StateLeader` and `PreCandidate`, and those of enums, such as `ROLE_LEADER`.
 fn parse_role(word: &str) -> NodeRole {
     let word = word.to_ascii_lowercase();
-    let word = word.trim_start_matches("state").trim_start_matches('_');
+    let prefix_end = ["state", "role"]
+        .iter()
+        .filter_map(|name| Some(word.rfind(name)? + name.len()))
+        .max();
+    let word = word[prefix_end.unwrap_or(0)..].trim_start_matches(['_', '.', ':', '-']);
     if IS_LEADER.contains(&word) {
         NodeRole::Leader
     } else if word.ends_with("candidate") || word == "looking" {
@@ -194,6 +198,8 @@ mod tests {
                 r#"{"role":"StateLeader","term":"7","uptime":3}"#,
                 "{role:leader,term:7}",
             ),
+            ("role=RAFT_ROLE_LEADER", "{role:leader}"),
+            ("role=ROLE_NOT_LEADER", "{role:follower}"),
             (
                 r#"{"leader":"n2","applied":9,"digest":17}"#,
                 "{role:follower,leader:n2,applied:9,digest:17}",

@@ -2,7 +2,8 @@
 //!
 //! Two digests at one applied index are only a suspicion, since a store may read the index and the digest at different
 //! moments. That cannot explain a difference between two nodes that are at rest, or one that goes on and on while the
-//! nodes never have the same data.
+//! nodes never have the same data. A digest that mostly stays while its index moves may come from a timer, so only a
+//! longer rest confirms its differences.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -23,7 +24,7 @@ const CLAIMS_MAX: usize = 16;
 const RECENT_MAX: usize = 200;
 
 /// A node is at rest once it has repeated its state this often, and for twice the usual time between two states. That
-/// outlasts a cached response. The time is at most [`REST_MAX`].
+/// outlasts a cached response. The time is at most [`REST_MAX`], unless the digest may be outdated.
 const REPEATS_MIN: u32 = 2;
 const REST_MAX: Duration = Duration::from_secs(2);
 
@@ -65,6 +66,28 @@ struct Replica {
     /// Its latest sample that had the digest of another node.
     agreed: Option<StatusSample>,
     agreements: u64,
+}
+
+impl Replica {
+    fn new_digests(&self) -> impl Iterator<Item = &StatusSample> {
+        self.recent
+            .iter()
+            .dedup_by(|old, new| old.status.digest == new.status.digest)
+    }
+
+    /// Returns true if most of its states have kept the digest of the one before.
+    fn may_be_outdated(&self) -> bool {
+        self.new_digests().count() * 2 < self.recent.len()
+    }
+}
+
+/// Returns the median time between these samples, if there are enough.
+fn usual_interval<'a>(samples: impl Iterator<Item = &'a StatusSample>) -> Option<Duration> {
+    let intervals = samples.tuple_windows().map(|(old, new)| new.time_ns - old.time_ns);
+    match intervals.sorted_unstable().as_slice() {
+        all @ [_, _, _, ..] => Some(Duration::from_nanos(all[all.len() / 2])),
+        _ => None,
+    }
 }
 
 impl Digests {
@@ -119,11 +142,12 @@ impl Digests {
     }
 
     fn time_to_rest(&self, node: NodeId) -> Duration {
-        let recent = self.nodes.get(&node).into_iter().flat_map(|replica| &replica.recent);
-        let intervals = recent.tuple_windows().map(|(old, new)| new.time_ns - old.time_ns);
-        match intervals.sorted_unstable().as_slice() {
-            all @ [_, _, _, ..] => (Duration::from_nanos(all[all.len() / 2]) * 2).min(REST_MAX),
-            _ => REST_MAX,
+        let Some(replica) = self.nodes.get(&node) else {
+            return REST_MAX;
+        };
+        match replica.may_be_outdated() {
+            true => usual_interval(replica.new_digests()).map_or(REST_MAX, |usual| (usual * 2).max(REST_MAX)),
+            false => usual_interval(replica.recent.iter()).map_or(REST_MAX, |usual| (usual * 2).min(REST_MAX)),
         }
     }
 
@@ -141,7 +165,11 @@ impl Digests {
         self.suspicion.get_or_insert_with(|| conflict.clone());
 
         // A restarted node passes through its old indexes again, and never agrees with itself.
-        *mismatches += u32::from(claim.repeats == 0 && nodes[0] != nodes[1]);
+        let is_current = !nodes
+            .iter()
+            .filter_map(|node| self.nodes.get(node))
+            .any(Replica::may_be_outdated);
+        *mismatches += u32::from(claim.repeats == 0 && nodes[0] != nodes[1] && is_current);
         let is_confirmed = *mismatches >= MISMATCHES_MIN || other.is_at_rest && claim.is_at_rest;
         if is_confirmed && self.confirmed.len() < CLAIMS_MAX {
             self.confirmed.entry(index).or_insert_with(|| conflict.clone());
@@ -255,6 +283,19 @@ mod tests {
             digests.add(&sample(index, 1, &format!("- - {index} {index}")));
         }
         assert!(digests.claims.len() <= INDEXES_MAX && digests.nodes[&NodeId(1)].recent.len() <= RECENT_MAX);
+    }
+
+    #[test]
+    fn digests_from_a_timer_are_no_divergence() {
+        let diverges = |states_per_digest: u64| {
+            let mut digests = Digests::default();
+            for (index, node) in (0..200).cartesian_product([1, 2]) {
+                let digest = index / states_per_digest * 10 + u64::from(node);
+                digests.add(&sample(index, node, &format!("follower 1 {index} {digest}")));
+            }
+            digests.divergence().is_some()
+        };
+        assert!(diverges(1) && !diverges(10));
     }
 
     #[test]

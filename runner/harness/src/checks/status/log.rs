@@ -25,6 +25,7 @@ pub struct StatusLog {
     pub(crate) digests: Digests,
     pub(crate) catch_ups: CatchUps,
     pub(crate) stuck: Option<StuckFollower>,
+    pub(super) has_shown_leader: bool,
     /// The start of the last look at the cluster, after all faults and requests. Every node has to respond to it.
     pub(crate) quiet_since_ns: Option<u64>,
 }
@@ -46,6 +47,7 @@ impl StatusLog {
         let previous = self.latest(sample.node).cloned();
         self.leaders.add(&sample, previous.as_ref());
         self.digests.add(&sample);
+        self.has_shown_leader |= sample.status.leads(sample.node);
 
         let record = self.nodes.entry(sample.node).or_insert_with(|| NodeRecord {
             latest: sample.clone(),

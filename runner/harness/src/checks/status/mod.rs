@@ -116,15 +116,12 @@ impl StatusLog {
         two_leaders.into_iter().chain(divergence.map(Conflict::digests_finding))
     }
 
-    /// Returns a gap unless `node` has responded until the end of the run, with one of `fields` if there are any.
-    fn blindness(&self, node: NodeId, fields: &[&str]) -> Option<Assessment> {
-        let status = match fields {
-            [] => "a `status`".to_owned(),
-            fields => format!("a `status` with `{}`", fields.join("` or `")),
-        };
-        let last_ns = self.record(node).and_then(|record| match fields {
-            [] => Some(record.latest.time_ns),
-            fields => fields.iter().filter_map(|name| record.fields.get(name)).copied().max(),
+    /// Returns a gap unless `node` has responded until the end of the run, with the `field` if there is one.
+    fn blindness(&self, node: NodeId, field: Option<&str>) -> Option<Assessment> {
+        let status = field.map_or_else(|| "a `status`".to_owned(), |name| format!("a `status` with `{name}`"));
+        let last_ns = self.record(node).and_then(|record| match field {
+            None => Some(record.latest.time_ns),
+            Some(name) => record.fields.get(name).copied(),
         });
         match last_ns {
             None if self.changes().is_empty() => Some(blind("no node returned a `status`".into())),
@@ -138,8 +135,13 @@ impl StatusLog {
 
     /// Returns `None` for a node that has led in every wait, and whose index can be trusted.
     fn assess_catch_up(&self, node: NodeId) -> Option<Assessment> {
-        if let Some(gap) = self.blindness(node, &["applied", "commit"]) {
+        let index = if self.has_field("applied") { "applied" } else { "commit" };
+        if let Some(gap) = self.blindness(node, Some(index)) {
             Some(gap)
+        } else if self.has_field("role") && !self.has_shown_leader && self.catch_ups.is_empty() {
+            let gap =
+                Assessment::untested("no `status` had the role of a leader, so no follower was compared with one");
+            Some(gap.with_remedy("report the role as `leader`, or see `status_checks`"))
         } else if self.record(node).is_some_and(|record| record.has_advanced) {
             self.catch_ups.assess(node)
         } else {
@@ -150,7 +152,7 @@ impl StatusLog {
     fn assess_digests(&self, node: NodeId) -> Assessment {
         if let Some(gap) = ["digest", "applied"]
             .iter()
-            .find_map(|name| self.blindness(node, &[name]))
+            .find_map(|name| self.blindness(node, Some(name)))
         {
             gap
         } else if self.has_agreed_at_end(node) {
@@ -173,7 +175,7 @@ impl StatusLog {
         let of_node = |node: NodeId| {
             let is_checked = checks != StatusChecks::NONE || self.changes().is_empty();
             let results = [
-                self.blindness(node, &[]).filter(|_| is_checked),
+                self.blindness(node, None).filter(|_| is_checked),
                 self.assess_catch_up(node).filter(|_| awaits_followers),
                 compares.then(|| self.assess_digests(node)),
             ];
@@ -222,7 +224,7 @@ impl StatusLog {
     fn leaders_property(&self, nodes: &[NodeId]) -> Assessed {
         let is_constant = |node: &&NodeId| self.record(**node).is_some_and(|record| !record.has_changed);
         let constant = nodes.iter().find(is_constant);
-        let gap = nodes.iter().find_map(|node| self.blindness(*node, &[]));
+        let gap = nodes.iter().find_map(|node| self.blindness(*node, None));
         let gap = gap.or(constant.map(|node| Assessment::untested(text!("the `status` of {node} never changed"))));
 
         BuiltInProperty::OneLeader.property(match (&self.leaders.confirmed, &self.leaders.suspicion, gap) {

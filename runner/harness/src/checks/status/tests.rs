@@ -169,11 +169,7 @@ fn node_that_escapes_a_check_is_named() {
     for (from, third, expected) in [
         (0, "", "n3 never returned a `status`;"),
         (5, "", "n3 last returned a `status` at 0.400 s"),
-        (
-            0,
-            "follower 1 - -",
-            "n3 never returned a `status` with `applied` or `commit`",
-        ),
+        (0, "follower 1 - -", "n3 never returned a `status` with `applied`"),
         (0, "follower 1 99 -", "the index in the `status` of n3 never advanced"),
         (5, "follower 1 9 -", "n3 last returned a `status` with `digest`"),
     ] {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tribunal_env::Env;
 use tribunal_history::NodeId;
-use tribunal_history::status::StatusSample;
+use tribunal_history::status::{Status, StatusSample};
 use tribunal_nemesis::{Waited, Watch};
 use tribunal_workload::Client as _;
 use tribunal_world::World;
@@ -86,7 +86,12 @@ impl<'a> CatchUpWait<'a> {
         };
 
         let latest = recorder.with_statuses(|log| log.latest(node).cloned());
-        if let Some(latest) = latest.filter(|one| one.time_ns >= nanos(self.began) && one.status.progress().is_some()) {
+
+        // A follower that applies nothing may still advance its commit index.
+        let has_index = |status: &Status| {
+            status.applied.is_some() || status.commit.is_some() && self.leader.status.applied.is_none()
+        };
+        if let Some(latest) = latest.filter(|one| one.time_ns >= nanos(self.began) && has_index(&one.status)) {
             let position = |sample: &StatusSample| (sample.incarnation, sample.status.progress());
             if progress.sample.as_ref().map(position) != Some(position(&latest)) {
                 progress.since = Duration::from_nanos(latest.time_ns);
