@@ -150,7 +150,14 @@ async fn run_recovery(session: &ClusterSession<'_>, recovery: &RecoveryInput) ->
         if session.executor.spec.system.routes_to_leader() {
             clients.truncate(1);
         }
-        if !compare_replicas(session, None).await? {
+        // The recovery has already written this key, so another write hides nothing.
+        let may_write = session.executor.spec.clients.workload.profile().supports_pile_ups;
+        let write = async || {
+            if may_write {
+                let _ = clients[0].write(&written_key).await;
+            }
+        };
+        if !compare_replicas(session, None, write).await? {
             for client in clients.iter_mut().skip(1) {
                 client.read_all(&keys).await?;
             }
@@ -215,12 +222,13 @@ async fn send_and_poll(session: &ClusterSession<'_>, client: &mut CrashClient<'_
 pub(super) async fn compare_replicas(
     session: &ClusterSession<'_>,
     initial: Option<&NodeDumps>,
+    write: impl AsyncFnOnce(),
 ) -> Result<bool, Symptom> {
     let executor = session.executor;
     let began = Instant::now();
     let mut dumps = None;
     let property = if executor.spec.system.replica_comparison == ReplicaComparison::Never {
-        dumps = NodeDumps::at_rest(executor.cluster.cluster(), session.patience)
+        dumps = NodeDumps::at_rest(executor.cluster.cluster(), session.patience, write)
             .await
             .map(Box::new);
         let Some(dumps) = &mut dumps else { return Ok(false) };

@@ -99,7 +99,7 @@ async fn begin_declared_checks(session: &ClusterSession<'_>, replicas: usize) ->
     if system.replica_comparison != ReplicaComparison::Never {
         return None;
     }
-    let dumps = NodeDumps::at_rest(executor.cluster.cluster(), Duration::ZERO).await;
+    let dumps = NodeDumps::at_rest(executor.cluster.cluster(), Duration::ZERO, async || ()).await;
     dumps.inspect(|_| require(BuiltInProperty::Replicas))
 }
 
@@ -240,7 +240,7 @@ impl RecordingTourHost<'_> {
         }
 
         if !statuses.has_violation(spec) && self.stop_clients().await {
-            compare_replicas(self.session, self.initial_dumps.as_ref()).await?;
+            compare_replicas(self.session, self.initial_dumps.as_ref(), async || ()).await?;
             statuses.sample_quiet_cluster(spec, &watch, replicas).await;
         }
         Ok(!statuses.has_violation(spec))

@@ -23,6 +23,9 @@ use crate::verdict::{Assessment, BuiltInProperty};
 /// Interval between polls of replicas that are still catching up.
 const LOOK: Duration = Duration::from_millis(200);
 
+/// Time for which replicas may differ before they get a write.
+const WRITE_AFTER: Duration = Duration::from_secs(1);
+
 /// The file with the contents of a node, beside its log.
 pub(crate) const DUMP_FILE: &str = "holds.txt";
 
@@ -60,13 +63,27 @@ fn entries(lines: impl IntoIterator<Item = String>) -> BTreeSet<Entry> {
 impl NodeDumps {
     /// Waits until all nodes hold the same, or have not come closer for `bound`; none if the system has no such command.
     /// The caller drops the future to end the wait early.
-    pub async fn at_rest(cluster: &Cluster, bound: Duration) -> Option<Self> {
+    ///
+    /// A follower may learn of a commit only from the next entry, so `write` is called if the nodes keep differing. It must
+    /// overwrite nothing that could have diverged.
+    pub async fn at_rest(cluster: &Cluster, bound: Duration, write: impl AsyncFnOnce()) -> Option<Self> {
+        let before = Self::settled(cluster, bound.min(WRITE_AFTER), &Self::default()).await?;
+        if bound.is_zero() || before.distance() == (0, 0) {
+            return Some(before);
+        }
+        if !before.differing_items().is_empty() {
+            write().await;
+        }
+        Self::settled(cluster, bound, &before).await
+    }
+
+    async fn settled(cluster: &Cluster, bound: Duration, earlier: &Self) -> Option<Self> {
         let watch = watch(LOOK, || false);
-        let mut found = Self::of(cluster).await?;
+        let mut found = Self::of(cluster).await?.or_common_with(earlier);
         while !bound.is_zero() && found.distance() > (0, 0) {
             // A replica that is still catching up has not diverged.
             let closer = async || {
-                let next = Self::of(cluster).await.unwrap_or_default();
+                let next = Self::of(cluster).await.unwrap_or_default().or_common_with(earlier);
                 if next.distance() < found.distance() {
                     Ok(next)
                 } else {
@@ -81,6 +98,28 @@ impl NodeDumps {
             }
         }
         Some(found)
+    }
+
+    /// Returns the contents that every node has had, now or `earlier`, if there are any.
+    fn or_common_with(mut self, earlier: &Self) -> Self {
+        let is_common = |contents: &&BTreeSet<Entry>| {
+            let mut nodes = self.held.iter();
+            nodes.all(|(node, held)| held == *contents || earlier.held.get(node) == Some(contents))
+        };
+        if let Some(common) = earlier.held.values().find(is_common) {
+            self.held.values_mut().for_each(|held| held.clone_from(common));
+        }
+        self
+    }
+
+    /// Returns the error of each node that has returned nothing.
+    pub(crate) fn errors(&self) -> &BTreeMap<NodeId, String> {
+        &self.errors
+    }
+
+    /// Adds the errors of earlier comparisons. A restart or a snapshot may have repaired those nodes unseen.
+    pub(crate) fn add_errors(&mut self, earlier: BTreeMap<NodeId, String>) {
+        self.errors.extend(earlier);
     }
 
     async fn of(cluster: &Cluster) -> Option<Self> {
@@ -286,6 +325,15 @@ mod tests {
     use tribunal_history::Outcome;
 
     use super::*;
+
+    #[test]
+    fn followers_may_be_one_write_behind_but_must_reach_the_same_contents() {
+        let before = node_dumps([&["a", "b"], &["a"], &["a"]]);
+        let differs = |after| !node_dumps(after).or_common_with(&before).differing_items().is_empty();
+        assert!(!differs([&["a", "b", "c"], &["a", "b"], &["a", "b"]]));
+        assert!(differs([&["a", "b", "c"], &["a", "b"], &["a"]]));
+        assert!(differs([&["a", "b", "c"], &["a", "c"], &["a", "c"]]));
+    }
 
     #[test]
     fn replica_divergence_finding_names_an_element() {

@@ -65,6 +65,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time before the final reads in which a store that allows stale reads must make acknowledged writes visible.
 const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 
+/// The number of a key beyond those of the workloads and of a walk.
+const UNUSED_KEYS_FROM: u64 = 900_000_000;
+
 /// A client of a run.
 type RunWorker<W> = Worker<<W as World>::Env, <W as World>::Client, Recorder>;
 
@@ -134,6 +137,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             walk,
             follower_reads,
             clients_stopped,
+            dump_errors,
         } = self.run_safety_phase(clients, schedule, seen).await;
         keys.main.extend(first_keys);
         seen.members = self.world.nodes();
@@ -161,6 +165,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         }
         if let Some((dumps, initial)) = seen.holdings.as_mut().zip(initial_dumps) {
             dumps.compare_with_start(&initial);
+            dumps.add_errors(dump_errors);
         }
         if let Some((recall, missed_write)) = self.recall_majorities(seen).await {
             seen.properties.push(recall);
@@ -373,7 +378,27 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     }
 
     async fn dump_replicas(&self, bound: Duration) -> Option<NodeDumps> {
-        unless_stopped(self.stop, NodeDumps::at_rest(self.cluster?, bound)).await?
+        let dumps = NodeDumps::at_rest(self.cluster?, bound, async || self.write_unused_key().await);
+        unless_stopped(self.stop, dumps).await?
+    }
+
+    /// Writes a register that nothing else uses, if the store takes further keys.
+    async fn write_unused_key(&self) {
+        let clients = &self.spec.clients;
+        let leader = self.recorder.counts().leader.map(|(node, _)| node);
+        let has_registers = clients.workload.profile().supports_pile_ups && !clients.limits.binds_keys;
+        let Some(node) = leader.or(self.world.nodes().first().copied()).filter(|_| has_registers) else {
+            return;
+        };
+
+        // The clients of the final reads write nothing else.
+        let mut worker = self.new_worker(node, clients.count + self.spec.nodes_max());
+        worker.retire_process();
+        let key = format!("k{}", UNUSED_KEYS_FROM + self.recorder.invocation_count());
+        let op = worker.generator.write(&key);
+
+        // Without this write, the comparison only takes lag for a difference.
+        let _ = worker.connect_and_perform(&op).await;
     }
 
     /// Reads through every node until nothing is missing, or until the number of missing items has not fallen for the

@@ -1,12 +1,12 @@
 //! The phase in which clients work while the nemesis injects faults.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tribunal_env::{Clock as _, Env as _};
-use tribunal_history::{Phase, Schedule};
+use tribunal_history::{NodeId, Phase, Schedule};
 use tribunal_nemesis::drive::{NemesisResult, StalledChange, drive};
 use tribunal_nemesis::walk::{WalkLink, WalkResult};
 use tribunal_nemesis::{Nemesis, Target as _};
@@ -30,6 +30,8 @@ pub(super) struct SafetyPhase {
     pub follower_reads: FollowerReads,
     /// The time from which the clients only waited for their open requests.
     pub clients_stopped: Duration,
+    /// The first error of each node in the comparisons between faults.
+    pub dump_errors: BTreeMap<NodeId, String>,
 }
 
 impl<W: World> PhaseRunner<'_, W> {
@@ -147,6 +149,7 @@ impl<W: World> PhaseRunner<'_, W> {
             walk: link.result().clone(),
             follower_reads,
             clients_stopped,
+            dump_errors: walk.dump_errors,
         }
     }
 

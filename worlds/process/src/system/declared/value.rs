@@ -5,6 +5,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use serde::Deserializer as _;
+use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 
 pub(crate) use crate::support::status_fields::{item_to_text, json_to_text};
@@ -16,6 +18,21 @@ pub(crate) enum Selection {
     Text(String),
     /// A part of a JSON document. The parser has removed the quotes of its strings.
     Json(Value),
+}
+
+/// Reads an object with its repeated keys, which a map would drop. They may be the very damage that a dump is to show.
+struct AllEntries;
+
+impl<'de> Visitor<'de> for AllEntries {
+    type Value = Vec<(String, Value)>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        std::iter::from_fn(|| map.next_entry().transpose()).collect()
+    }
 }
 
 impl Selection {
@@ -62,16 +79,20 @@ impl Selection {
 
     /// Returns the elements of a JSON array, the entries of an object, or the lines of a text.
     pub(super) fn into_lines(self) -> Vec<String> {
+        let line = |(key, mut value): (String, Value)| {
+            value.sort_all_objects();
+            format!("{key}={value}")
+        };
+        if let Self::Text(text) = &self
+            && let Ok(entries) = serde_json::Deserializer::from_str(text).deserialize_map(AllEntries)
+            && serde_json::from_str::<IgnoredAny>(text).is_ok()
+        {
+            return entries.into_iter().map(line).collect();
+        }
         match self.into_value() {
             Value::Null => Vec::new(),
             Value::Array(items) => items.iter().map(item_to_text).collect(),
-            Value::Object(entries) => {
-                let line = |(key, mut value): (String, Value)| {
-                    value.sort_all_objects();
-                    format!("{key}={value}")
-                };
-                entries.into_iter().map(line).collect()
-            }
+            Value::Object(entries) => entries.into_iter().map(line).collect(),
             other => json_to_text(&other).lines().map(str::to_owned).collect(),
         }
     }
@@ -147,6 +168,19 @@ mod tests {
 
     use super::*;
     use crate::clients::declared::tests::random_text;
+
+    #[test]
+    fn dump_keeps_the_repeated_keys_of_an_object() {
+        let lines = |text: &str| Selection::Text(text.to_owned()).into_lines();
+        assert_eq!(lines(r#"{"a":1,"a":1}"#), ["a=1", "a=1"]);
+        assert_eq!(
+            lines(
+                "{\"a\":1}
+{\"b\":2}"
+            ),
+            [r#"{"a":1}"#, r#"{"b":2}"#]
+        );
+    }
 
     #[test]
     fn values_are_unquoted_once() {

@@ -19,6 +19,7 @@ use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_env::{AsyncRuntime as _, Env, Purpose, Stream};
+use tribunal_history::time::moment;
 use tribunal_history::{FaultKind, NodeId};
 use tribunal_nemesis::walk::{Load, Order, WalkLink, WalkResult, WalkRules};
 use tribunal_nemesis::{Target as _, Waited};
@@ -60,6 +61,7 @@ pub(super) struct WalkRemains {
     pub sampled_keys: BTreeSet<String>,
     pub other_keys: Vec<String>,
     pub divergence: Option<NodeDumps>,
+    pub dump_errors: BTreeMap<NodeId, String>,
     pub upgrade_audits: BTreeMap<NodeId, Audit>,
     pub lost_task: Option<TaskLost>,
     /// The history of the set, if there was one.
@@ -165,6 +167,7 @@ impl<W: World> PhaseRunner<'_, W> {
             next_request: Duration::ZERO,
             throughput: Throughput::default(),
             divergence: None,
+            dump_errors: BTreeMap::new(),
             upgrade_audits: BTreeMap::new(),
         };
         while !is_over.load(Ordering::SeqCst) || clients.has_open_requests() && !self.is_stopped() {
@@ -189,6 +192,7 @@ impl<W: World> PhaseRunner<'_, W> {
             sampled_keys,
             other_keys,
             divergence: clients.divergence,
+            dump_errors: clients.dump_errors,
             upgrade_audits: clients.upgrade_audits,
             lost_task: clients
                 .pool
@@ -213,6 +217,7 @@ struct WalkClients<'a, W: World> {
     next_request: Duration,
     throughput: Throughput,
     divergence: Option<NodeDumps>,
+    dump_errors: BTreeMap<NodeId, String>,
     upgrade_audits: BTreeMap<NodeId, Audit>,
 }
 
@@ -447,10 +452,18 @@ impl<W: World> WalkClients<'_, W> {
         let leader = || self.run.recorder.counts().leader;
         let before = leader();
         let began_ns = nanos(self.now());
-        let dumps = NodeDumps::at_rest(cluster, self.run.spec.checks.liveness_bound);
+        let run = self.run;
+        let dumps = NodeDumps::at_rest(cluster, run.spec.checks.liveness_bound, async || {
+            run.write_unused_key().await
+        });
+        let dumps = unless_stopped(run.ends_workload, dumps).await.flatten();
 
-        // The comparison at the end of the run reports a node that does not return its data.
-        let dumps = unless_stopped(self.run.ends_workload, dumps).await.flatten();
+        // The exit of a node is either a violation of its own, or the right response to a fault.
+        let errors = dumps.iter().flat_map(NodeDumps::errors);
+        for (node, error) in errors.filter(|(node, _)| !run.recorder.has_exited(**node)) {
+            let since = || format!("from {} on, {error}", moment(began_ns));
+            self.dump_errors.entry(*node).or_insert_with(since);
+        }
 
         // A leader that was elected in the pause may need a write before it commits the last entries.
         let diverged = dumps.filter(|dumps| dumps.finding(0).is_some() && leader() == before);
