@@ -7,10 +7,13 @@ const ETHERTYPE_IPV4: [u8; 2] = [8, 0];
 const ETHERTYPE_ARP: [u8; 2] = [8, 6];
 const PROTOCOL_IGMP: u8 = 2;
 const PROTOCOL_TCP: u8 = 6;
+const PROTOCOL_UDP: u8 = 17;
+const UDP_HEADER_BYTES: usize = 8;
 
 const FIN: u8 = 1;
 pub(crate) const SYN: u8 = 2;
 pub(crate) const RST: u8 = 4;
+pub(crate) const PSH: u8 = 8;
 pub(crate) const ACK: u8 = 16;
 
 /// The first header of the packets of a device.
@@ -64,7 +67,7 @@ impl<'a> Packet<'a> {
     }
 
     /// Returns the IPv4 packet, from its header on.
-    fn ipv4_bytes(self) -> Option<&'a [u8]> {
+    pub(crate) fn ipv4_bytes(self) -> Option<&'a [u8]> {
         let ip = match self.framing {
             Framing::Ethernet if bytes_at(self.bytes, 12)? == ETHERTYPE_IPV4 => &self.bytes[ETHERNET_BYTES..],
             Framing::Ethernet => return None,
@@ -73,15 +76,29 @@ impl<'a> Packet<'a> {
         (ip.first()? >> 4 == 4).then_some(ip)
     }
 
-    /// Returns the TCP header, if the packet starts a TCP segment.
-    pub(crate) fn tcp_header(self) -> Option<TcpHeader> {
+    /// Returns the bytes after the IP header, if they begin with a header of this protocol.
+    fn transport_bytes(self, protocol: u8) -> Option<&'a [u8]> {
         let ip = self.ipv4_bytes()?;
         let fragment_offset = u16::from_be_bytes(bytes_at(ip, 6)?) & 0x1fff;
-        if *ip.get(9)? != PROTOCOL_TCP || fragment_offset != 0 {
+        if *ip.get(9)? != protocol || fragment_offset != 0 {
             return None;
         }
         let total = usize::from(u16::from_be_bytes(bytes_at(ip, 2)?));
-        let tcp = ip.get(usize::from(ip[0] & 15) * 4..total)?;
+        ip.get(usize::from(ip[0] & 15) * 4..total)
+    }
+
+    /// Returns the data of a TCP segment, or of a UDP datagram as far as its first fragment has it.
+    pub(crate) fn payload(self) -> Option<&'a [u8]> {
+        match self.transport_bytes(PROTOCOL_TCP) {
+            Some(tcp) => tcp.get(usize::from(tcp.get(12)? >> 4) * 4..),
+            None => self.transport_bytes(PROTOCOL_UDP)?.get(UDP_HEADER_BYTES..),
+        }
+    }
+
+    /// Returns the TCP header, if the packet starts a TCP segment.
+    pub(crate) fn tcp_header(self) -> Option<TcpHeader> {
+        let ip = self.ipv4_bytes()?;
+        let tcp = self.transport_bytes(PROTOCOL_TCP)?;
         let [offset, flags] = bytes_at(tcp, 12)?;
         Some(TcpHeader {
             from: (bytes_at::<4>(ip, 12)?.into(), u16::from_be_bytes(bytes_at(tcp, 0)?)),
@@ -232,6 +249,7 @@ mod tests {
             let _ = (
                 packet.destination(),
                 packet.is_arp(),
+                packet.payload(),
                 packet.tcp_header().map(TcpHeader::sequence_length),
             );
         }

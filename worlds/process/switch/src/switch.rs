@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use rustix::io::{Errno, read, write};
 
+use crate::capture::Capture;
 use crate::device::Device;
 use crate::fabric::{DeliverFn, Fabric, Impairment, Link, RuleId, Traffic};
 use crate::packet::{Destination, Packet};
@@ -45,6 +46,8 @@ struct SwitchState {
     fabric: Fabric,
     ports: Ports,
     delivered_bytes: BytesByLink,
+    /// The capture, with the instant from which it counts time.
+    capture: Option<(Capture, Instant)>,
     is_stopped: bool,
 }
 
@@ -68,6 +71,7 @@ impl Switch {
                 fabric: Fabric::new(seed),
                 ports: Ports::new(),
                 delivered_bytes: BytesByLink::new(),
+                capture: None,
                 is_stopped: false,
             }),
             wake: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
@@ -104,6 +108,23 @@ impl Switch {
     /// Returns the number of bytes that the switch has delivered on a link, with headers.
     pub fn delivered_bytes(&self, link: Link) -> u64 {
         self.shared.lock().delivered_bytes.get(&link).copied().unwrap_or(0)
+    }
+
+    /// Starts to capture the packets between these hosts. Each has a number, by which its messages name it.
+    pub fn start_capture(&self, hosts: impl IntoIterator<Item = (Ipv4Addr, u16)>) {
+        self.shared.lock().capture = Some((Capture::new(hosts), Instant::now()));
+    }
+
+    /// Ends the capture, and returns it with the times of `clock`, which must have started before it.
+    pub fn take_capture(&self, clock: &dyn Fn() -> Duration) -> Option<Capture> {
+        let (capture, started) = self.shared.lock().capture.take()?;
+
+        // The thread may lose the CPU between reading the two clocks, which only increases the difference.
+        let differences = (0..3).map(|_| {
+            let own = started.elapsed();
+            clock().saturating_sub(own)
+        });
+        Some(capture.starting_at(differences.min()?))
     }
 
     fn update_and_wake<T>(&self, change: impl FnOnce(&mut SwitchState) -> T) {
@@ -186,7 +207,12 @@ impl SwitchState {
                 framing: device.framing,
                 bytes: &buffer[..length],
             };
-            let mut submit = |to| self.with_fabric(|fabric, deliver| fabric.submit((from, to), packet, now, deliver));
+            let mut submit = |to| {
+                if let Some((capture, started)) = &mut self.capture {
+                    capture.add_sent((from, to), packet, || started.elapsed());
+                }
+                self.with_fabric(|fabric, deliver| fabric.submit((from, to), packet, now, deliver));
+            };
             match packet.destination() {
                 Some(Destination::Host(to)) if Some(to) != device.broadcast => submit(to),
                 Some(_) => hosts.keys().copied().filter(|to| *to != from).for_each(submit),
@@ -198,9 +224,16 @@ impl SwitchState {
 
     /// Calls `act` with the fabric, and with the function that writes packets to the devices.
     fn with_fabric<T>(&mut self, act: impl FnOnce(&mut Fabric, DeliverFn<'_>) -> T) -> T {
-        act(&mut self.fabric, &mut |link, packet| {
+        act(&mut self.fabric, &mut |link, bytes| {
+            let Some(device) = self.ports.get(&link.1) else { return };
+
+            // The receiver may act on the packet before the write returns, so its time is taken first.
+            if let Some((capture, started)) = &mut self.capture {
+                let framing = device.framing;
+                capture.add_delivered(link, Packet { framing, bytes }, || started.elapsed());
+            }
             // A device that is down loses the packet, as a real one would.
-            if let Some(Ok(length)) = self.ports.get(&link.1).map(|device| write(device, packet)) {
+            if let Ok(length) = write(device, bytes) {
                 *self.delivered_bytes.entry(link).or_default() += length as u64;
             }
         })
