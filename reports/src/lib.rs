@@ -39,6 +39,7 @@ use tribunal_drawing::words;
 
 pub use collect::{Counting, FaultSuccesses, fault_summaries, function_counts, leader_spans};
 
+pub use findings::{Arrow, ArrowKind};
 pub use findings::{FILE_OPERATIONS_FILE, FileOperationMark, FileOperationRow, TraceNode, TraceState, TraceStates};
 pub use findings::{LaneNode, LaneStep, NodeLanes, ProcessState, StepKind};
 pub use html::{Annotate, Annotation, NO_ANNOTATIONS, ORIGIN_FILE, brief, html};
@@ -50,6 +51,7 @@ pub use svg::timeline::timeline_svg;
 pub use terminal::{SERVER_PROPERTY, Verbosity, archive_command, closing_lines, last_lines};
 pub use text::{fenced, json, markdown, printed, shell_word, visible};
 pub use tribunal_history::Report;
+pub use words::duration;
 pub use words::fault as describe_fault;
 pub use words::{failure, grouped, plural, run_outcome, verdict};
 pub use write::{rebuild, write};

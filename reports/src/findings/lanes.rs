@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_history::status::Status;
 use tribunal_history::{NodeId, Record};
 
-use super::sanitize_text;
+use super::{Arrow, sanitize_text};
 use crate::words::{moment, plural};
 
 /// The limits for a file from another person's run.
@@ -38,7 +38,9 @@ impl NodeLanes {
 
 impl Record for NodeLanes {
     const FORMAT: &'static str = "tribunal-lanes";
-    const VERSION: u32 = 1;
+    /// Version 2 has messages.
+    const VERSION: u32 = 2;
+    const VERSION_MIN: u32 = 1;
 }
 
 /// Something that happened, with the cluster after it.
@@ -57,6 +59,9 @@ pub struct LaneStep {
     pub omitted_before: usize,
     /// The state of each node.
     pub nodes: Vec<LaneNode>,
+    /// The way of its messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub arrow: Option<Arrow>,
 }
 
 /// The kinds of steps.
@@ -81,6 +86,8 @@ pub enum StepKind {
     Status,
     /// Lines of a log.
     Log,
+    /// Messages from one node to another.
+    Message,
 }
 
 /// A node after a step.
@@ -214,6 +221,7 @@ pub(super) fn view(dir: &Path, number: usize) -> Option<LanesView> {
         picture: context! {
             names => TemplateValue::from_iter(first.nodes.iter().map(|node| node.node.to_string())),
             rows => TemplateValue::from_iter(with_previous().map(|(before, step)| row(before, step))),
+            has_arrows => lanes.steps.iter().any(|step| step.arrow.is_some()),
             hint => lanes.hint.as_deref().map(sanitize_text),
         },
     })
@@ -270,6 +278,7 @@ fn row(before: Option<&LaneStep>, step: &LaneStep) -> TemplateValue {
         ];
         context! {
             class => classes.iter().filter(|(applies, _)| *applies).map(|(_, class)| class).join(" "),
+            arrow => step.arrow.and_then(|arrow| arrow.css_classes(&step.nodes, index)),
             role => is_new(describe_state).unwrap_or_default(),
             indexes => TemplateValue::from_iter(is_new(LaneNode::indexes).iter().flat_map(|_| node.index_phrases())),
         }

@@ -26,6 +26,7 @@ use tribunal_history::{Event, Finding, Picture, Report, Seq, Sequence};
 use crate::svg::{messages, sequence, timeline};
 use crate::{cluster_state, words};
 
+mod arrows;
 mod chart;
 mod cycle;
 mod disk;
@@ -37,13 +38,14 @@ mod set;
 mod states;
 mod watch;
 
+pub use arrows::{Arrow, ArrowKind};
 pub use disk::{FILE_OPERATIONS_FILE, FileOperationMark, FileOperationRow};
 pub use lanes::{LaneNode, LaneStep, NodeLanes, ProcessState, StepKind};
 
 pub use states::{TraceNode, TraceState, TraceStates};
 
 /// The style sheet of the findings, for the page that contains them.
-pub(crate) const STYLE: &str = include_str!("style.css");
+pub(crate) const STYLE: &str = concat!(include_str!("style.css"), include_str!("arrows.css"));
 
 const TEMPLATE: &str = include_str!("finding.html");
 
