@@ -30,6 +30,7 @@ mod limits;
 mod log;
 mod maelstrom;
 mod majority_walk;
+mod messages;
 mod models;
 mod monitoring;
 mod network;

@@ -171,6 +171,7 @@ pub(crate) fn check_and_report(
         events: &events,
         power_losses: &finished.seen.power_losses,
         inspections: &finished.seen.inspections,
+        traffic: seen.traffic.as_ref(),
     });
     let mut rendered = results.render(
         policy,
@@ -184,6 +185,9 @@ pub(crate) fn check_and_report(
             ..test.report_sources()
         },
     );
+    if let Some(capture) = &seen.traffic {
+        evidence::save_traffic(capture, &rendered.report.findings, dir.path())?;
+    }
     test.backend.driver().attach(spec, dir.path(), &rendered.report, seen)?;
     system_copy::keep_for_run(spec, dir.path(), rendered.report.verdict.outcome)?;
     rendered.write(dir, &events, &[])?;

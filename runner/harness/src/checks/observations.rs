@@ -19,6 +19,7 @@ use tribunal_reports::outage::Inspection;
 use tribunal_reports::plural;
 use tribunal_workload::{NodeProgress, NodeReads};
 use tribunal_world_process::cluster::PowerLoss;
+use tribunal_world_process::network::Capture;
 #[cfg(feature = "bundled")]
 use tribunal_world_simulation::Audited;
 
@@ -109,6 +110,8 @@ pub struct Observations {
     /// The cause of the first of [`Self::faulty_code`].
     pub panic_cause: Option<Cause>,
     pub power_losses: Vec<PowerLoss>,
+    /// The latest packets between the nodes; none without the private network.
+    pub traffic: Option<Capture>,
     /// For each node that kept serving other keys, those that it never returned.
     pub unreadable_keys: BTreeMap<NodeId, BTreeSet<String>>,
     /// The member change that has ended the faults, and the wait for it in the history's time.

@@ -48,7 +48,7 @@ use crate::clients::messages::{KnownLeader, MessageClient, ProtocolErrors};
 pub use crate::faults::disks::try_own_disks;
 pub use crate::faults::target::ClusterTarget;
 use crate::hosts::links::ClusterNetwork;
-use crate::hosts::network::{ClientPartitions, Dialer};
+use crate::hosts::network::{Capture, ClientPartitions, Dialer};
 use crate::hosts::{host, open_deployment};
 use crate::lifecycle::commands::CommandRunner;
 use crate::lifecycle::launcher::Launcher;
@@ -321,6 +321,11 @@ impl Cluster {
     /// Like [`Cluster::cpu_waits`], with the time that each thread has run, and where it may.
     pub fn thread_times(&self) -> BTreeMap<(NodeId, u32), ThreadTimes> {
         self.target.supervisor.thread_times()
+    }
+
+    /// Returns the packets between the nodes with the times of `clock`, if they were captured. That ends the capture.
+    pub fn take_capture(&self, clock: &dyn Fn() -> Duration) -> Option<Capture> {
+        self.target.supervisor.network.take_capture(clock)
     }
 
     /// Describes a path between two nodes that avoids the proxies, and its remedy. It blocks while it reads their sockets.

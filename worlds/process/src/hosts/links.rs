@@ -8,7 +8,7 @@ use std::time::Duration;
 use tribunal_history::{Direction, Fault, LinkEffect, NodeId};
 use tribunal_nemesis::links::{CUT, Pair, pairs};
 use tribunal_nemesis::{Effect, FaultError};
-use tribunal_switch::Impairment;
+use tribunal_switch::{Capture, Impairment};
 
 use crate::hosts::link::{BlockedTraffic, LinkConfig, Links, bypass};
 use crate::hosts::network::{ClientPartitions, Dialer, LinkLayer, NetworkHost, PortGuard, RuleGuard, unix_sockets};
@@ -80,6 +80,12 @@ impl ClusterNetwork {
         ports: Arc<PortGuard>,
         lacks_private_network: bool,
     ) -> Self {
+        if let LinkLayer::Switch { network, .. } = &links
+            && layout.config.captures_traffic
+        {
+            network.start_capture(&layout.nodes);
+        }
+
         let dialer = links.dialer().guarded_by(ports);
         Self {
             layout,
@@ -122,6 +128,14 @@ impl ClusterNetwork {
         };
         if let Some(proxies) = lock(&self.links).proxies() {
             proxies.set_process(node, process);
+        }
+    }
+
+    /// Ends the capture of the packets between the nodes, and returns it with the times of `clock`.
+    pub(crate) fn take_capture(&self, clock: &dyn Fn() -> Duration) -> Option<Capture> {
+        match &*lock(&self.links) {
+            LinkLayer::Direct | LinkLayer::Proxies(_) => None,
+            LinkLayer::Switch { network, .. } => network.take_capture(clock),
         }
     }
 

@@ -41,6 +41,8 @@ pub struct ClusterConfig {
     pub own_disks: bool,
     /// True if nodes of the bundled store write no evidence, whose cost would distort a measurement.
     pub no_evidence: bool,
+    /// True if the private network keeps the latest packets between the nodes.
+    pub captures_traffic: bool,
     /// True if data directories are kept after the shutdown.
     pub keep_data: bool,
     /// Time limit for the start, until all nodes respond and agree on a leader.
@@ -88,6 +90,7 @@ impl ClusterConfig {
             base_port: None,
             bypass_links: false,
             own_disks: false,
+            captures_traffic: false,
             keep_data: false,
             start_timeout,
         }

@@ -52,6 +52,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
         snapshots: spec.config.snapshots(),
         own_disks: spec.cluster.has_volatile_disks || spec.watches_disks(),
         no_evidence: !has_evidence,
+        captures_traffic: true,
         upgrade_to: spec.cluster.upgrade_to.clone(),
         // The verdict decides later whether the data is kept.
         keep_data: true,
@@ -97,6 +98,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
     seen.exits = cluster.crashes();
     seen.blind_checks = cluster.target().blind_checks();
     seen.power_losses = cluster.power_losses();
+    seen.traffic = cluster.take_capture(&|| run.recorder.elapsed());
     seen.nodes_without_files = cluster.nodes_without_files();
     if spec.cluster.has_volatile_disks {
         seen.files_outside_data = cluster.files_outside_data();

@@ -16,6 +16,7 @@ use tribunal_reports::log_clues::{self, Warnings};
 use tribunal_reports::outage::Inspection;
 use tribunal_reports::{EXCEPTIONS_PROPERTY, EXCEPTIONS_TITLE, VERSION_PROPERTY};
 use tribunal_world_process::cluster::PowerLoss;
+use tribunal_world_process::network::Capture;
 use tribunal_world_process::system::file::SystemFile;
 
 pub use self::headline::describe_finding;
@@ -59,6 +60,7 @@ pub struct RealNodes<'a> {
     pub events: &'a [Event],
     pub power_losses: &'a [PowerLoss],
     pub inspections: &'a [Inspection],
+    pub traffic: Option<&'a Capture>,
 }
 
 /// The findings of a report.

@@ -11,7 +11,7 @@ mod wiring;
 use std::path::Path;
 
 use tribunal_history::FaultKind;
-pub use tribunal_switch::{SetupError, Step};
+pub use tribunal_switch::{Capture, Message, Payloads, SetupError, Step};
 
 pub(crate) use self::cuts::ClientPartitions;
 pub(crate) use self::dialer::Dialer;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use socket2::Socket;
 use tokio::net::{TcpSocket, TcpStream};
 use tribunal_history::NodeId;
-use tribunal_switch::{Device, Host, Hosts, Impairment, Link, RuleId, SetupError, Step, Switch};
+use tribunal_switch::{Capture, Device, Host, Hosts, Impairment, Link, RuleId, SetupError, Step, Switch};
 
 use super::placement::ServicePlacement;
 use crate::hosts::link::BlockedTraffic;
@@ -258,6 +258,19 @@ impl PrivateNetwork {
     /// Returns the number of bytes that the switch has delivered on a route.
     pub(crate) fn delivered_bytes(&self, (from, to): Route) -> u64 {
         self.switch.delivered_bytes((self.address(from), self.address(to)))
+    }
+
+    /// Starts to capture the packets between these nodes.
+    pub(crate) fn start_capture(&self, nodes: &[NodeId]) {
+        let hosts = nodes
+            .iter()
+            .map(|node| (self.address(NetworkHost::Node(*node)), node.0));
+        self.switch.start_capture(hosts);
+    }
+
+    /// Ends the capture, and returns it with the times of `clock`.
+    pub(crate) fn take_capture(&self, clock: &dyn Fn() -> Duration) -> Option<Capture> {
+        self.switch.take_capture(clock)
     }
 
     fn new_tcp_socket(&self, site: NetworkHost) -> Result<Socket, SetupError> {

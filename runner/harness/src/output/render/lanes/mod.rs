@@ -4,6 +4,7 @@
 
 mod course;
 mod links;
+mod messages;
 mod story;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use tribunal_reports::log_clues::{announces_leader, election_lines};
 use tribunal_reports::{LaneStep, NodeLanes, StepKind};
 
 use self::course::{ClusterCourse, Records, Step};
+use self::messages::MessageView;
 use super::{ClusterTraces, Sources, TestResults};
 use crate::checks::status::Conflict;
 use crate::verdict::{Assessed, BuiltInProperty, is_from_probe};
@@ -55,6 +57,8 @@ pub(super) struct ClusterView<'a> {
     moves_ns: Vec<u64>,
     /// The run directory, if it has logs.
     dir: Option<&'a Path>,
+    messages: Option<MessageView<'a>>,
+    lacks_messages: bool,
     lacks_status: bool,
 }
 
@@ -99,6 +103,11 @@ impl<'a> ClusterView<'a> {
                 .sorted()
                 .collect(),
             dir: sources.real_nodes.map(|nodes| nodes.dir),
+            messages: sources.real_nodes.and_then(|nodes| nodes.traffic).map(MessageView::new),
+            lacks_messages: sources
+                .file
+                .and(sources.real_nodes)
+                .is_some_and(|nodes| nodes.traffic.is_none()),
             lacks_status: sources.file.is_some() && !records.samples.iter().any(has_details),
         })
     }
@@ -141,7 +150,8 @@ impl<'a> ClusterView<'a> {
         }
 
         let subject = self.subject(finding, merged);
-        let mut story = story::tell(&self.course, &subject);
+        let messages = self.messages.as_ref().map(|view| view.select(&self.course, &subject));
+        let mut story = story::tell(&self.course, &subject, messages.iter().flat_map(|one| one.sentences()));
         let keys = merged
             .iter()
             .filter_map(|other| other.key.as_deref())
@@ -176,7 +186,10 @@ impl<'a> ClusterView<'a> {
                     .chain([format!("{}  {}", moment(step.time_ns), step.text)])
             });
         let lines = lines.collect_vec();
-        let lanes = self.lanes(nearest_steps(steps, &subject, LANE_STEPS_MAX), &subject);
+        let mut lanes = self.lanes(nearest_steps(steps, &subject, LANE_STEPS_MAX), &subject);
+        if let Some(messages) = messages {
+            messages.add_to(&mut lanes);
+        }
 
         finding.add_excerpt(Heading::Story, &story);
         finding.add_excerpt(Heading::Steps, &lines);
@@ -333,11 +346,12 @@ impl<'a> ClusterView<'a> {
             .chain(logs)
             .chain(subject.anchors.iter().cloned());
 
-        // Lines that one node has logged in a row are one step.
+        // Lines that one node has logged in a row are one step. A won election keeps its own time, after the votes.
         let mut joined = Vec::<Step>::new();
         for later in steps.sorted_by_key(|step| step.time_ns) {
             let continues = |earlier: &&mut Step| {
-                let are_logs = earlier.kind == StepKind::Log && later.kind == StepKind::Log;
+                let are_logs =
+                    earlier.kind == StepKind::Log && later.kind == StepKind::Log && !announces_leader(&later.text);
                 are_logs && earlier.actors == later.actors && earlier.text.lines().count() < STEP_LINES_MAX
             };
             match joined.last_mut().filter(continues) {
@@ -382,6 +396,15 @@ impl<'a> ClusterView<'a> {
         lanes.hint = self.lacks_status.then(|| {
             "These lanes show what Tribunal observed from outside. To see roles, terms and indexes, add `status` to the system file.".to_owned()
         });
+        if self.lacks_messages {
+            let hint = "Messages between the nodes are shown only on the private network (`--network private`).";
+            lanes.hint = Some(
+                lanes
+                    .hint
+                    .take()
+                    .map_or_else(|| hint.to_owned(), |other| format!("{other} {hint}")),
+            );
+        }
         lanes
     }
 }

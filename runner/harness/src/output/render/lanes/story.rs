@@ -20,8 +20,12 @@ const ODDITIES_MAX: usize = 3;
 /// The time before a story in which an oddity still belongs to it, such as the restart of a voter before its leader writes.
 const ODDITY_LEAD_NS: u64 = 1_000_000_000;
 
-/// Returns the sentences in order of time.
-pub(super) fn tell(course: &ClusterCourse<'_>, subject: &Subject<'_>) -> Vec<String> {
+/// Returns the sentences in order of time. `further` are those about messages, each with its time.
+pub(super) fn tell(
+    course: &ClusterCourse<'_>,
+    subject: &Subject<'_>,
+    further: impl Iterator<Item = (u64, String)>,
+) -> Vec<String> {
     let period_ns = subject.start_ns()..=*subject.period_ns().end();
     let mut sentences = Vec::new();
     sentences.extend(subject.last_sighting.map(|read| {
@@ -57,6 +61,8 @@ pub(super) fn tell(course: &ClusterCourse<'_>, subject: &Subject<'_>) -> Vec<Str
         );
         sentences.push((conflict.second.time_ns, text));
     }
+
+    sentences.extend(further);
 
     let operations = subject.origin.into_iter().chain(subject.culprit);
     let times_ns = operations.clone().flat_map(|one| [one.invoked_ns, ended_ns(one)]);
