@@ -141,7 +141,8 @@ fn pcap_has_the_last_packets_of_its_period_with_or_without_payloads() {
     for data in ["early", "first", "last!", "later"] {
         connection.pass(CLIENT, data);
     }
-    let period = std::slice::from_ref(&(10_000_000..=20_000_000));
+    let period = 10 * MS..=20 * MS;
+    let period = std::slice::from_ref(&period);
     let pcap = |payloads, bytes_max| connection.capture.to_pcap(period, payloads, bytes_max).expect("a file");
 
     // The file's header has 24 bytes, and the headers of a packet 72.

@@ -185,7 +185,7 @@ fn reordered_and_repeated_segments_yield_each_message_once() {
         let send = |name| connection.send(CLIENT, format!("{{\"type\":\"{name}\"}}\n"));
         let packets = Vec::from_iter(names.iter().map(send));
 
-        let mut delivered_ns = vec![None; packets.len()];
+        let mut delivered_ns = vec![None::<u64>; packets.len()];
         for _ in 0..10 {
             let index = rng.random_range(0..packets.len());
             connection.now_ms += 10;

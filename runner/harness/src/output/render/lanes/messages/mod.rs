@@ -322,12 +322,18 @@ impl<'a> FindingMessages<'a> {
         for node in nodes.iter().copied() {
             let received = self.transfers.iter().filter(|one| one.to == node);
             let received = received.filter(|one| one.is_received_in(period_ns)).collect_vec();
-            if nodes.last() == Some(&node) {
+            let has_decided = nodes.last() == Some(&node);
+            if has_decided {
                 let peers = self.course.nodes.iter().copied().filter(|peer| *peer != node);
                 texts.push(words::tell_received(operation, node, peers, &received));
             }
 
-            texts.extend(self.suspect_burst(node, period_ns, &received).map(|burst| {
+            // A node that has only forwarded the operation can get it wrong only with the reply to another request.
+            let is_other_reply =
+                |one: &&Transfer| one.message.request_sent_ns.is_some_and(|ns| ns < operation.invoked_ns);
+            let suspect = self.suspect_burst(node, period_ns, &received);
+            let suspect = suspect.filter(|burst| has_decided || burst.transfers.iter().any(is_other_reply));
+            texts.extend(suspect.map(|burst| {
                 let event = (format!("{} responded", operation.node), *period_ns.end());
                 words::tell_late(&burst, event, self.transfers)
             }));

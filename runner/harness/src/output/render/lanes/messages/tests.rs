@@ -115,7 +115,7 @@ fn held_reply_before_an_acknowledgment_is_told_and_drawn() {
         steps,
         [
             "1001 n2 sent to n1, held up until 2.098 s: 1 reply to “append” (20 bytes)",
-            "2001 n1 sent to n2, never received: 2 messages “append” (90 bytes), the last at 2.051 s",
+            "2001 n1 sent to n2, never received: 2 messages “append” (90 bytes), the last sent at 2.051 s",
             "2098 n1 received from n2, 1.1 s late: 1 reply to “append” (20 bytes); n1 had asked at 1.000 s, before the operation began"
         ]
     );
@@ -127,7 +127,7 @@ fn heartbeats_are_one_arrow_during_an_operation_and_none_outside() {
     let (_, steps) = explain(messages.collect(), &[], None);
     assert_eq!(
         steps,
-        ["2006 n1 asked n2, which replied: 10 requests “append”, the last at 2.096 s"]
+        ["2006 n1 asked n2, which replied: 10 requests “append”, the last sent at 2.096 s"]
     );
 }
 

@@ -59,7 +59,7 @@ pub(super) fn describe_step(burst: &Burst<'_>) -> String {
     // The row has the time of the first message.
     let last_ns = all().map(|one| one.message.sent_ns).max().unwrap_or_default();
     if last_ns > burst.time_ns + SPAN_NS_MIN {
-        text += &format!(", the last at {}", moment(last_ns));
+        text += &format!(", the last sent at {}", moment(last_ns));
     }
 
     let is_stale = match kind {
