@@ -190,7 +190,9 @@ impl ChosenFailure {
             .any(|one| one.id == BuiltInProperty::CrashRecovery.id());
         let first_fault_ns = report.faults.first().map_or(0, |fault| fault.start_ns);
         let needs_no_fault = |one: &Violation| !is_crash_test && one.time_ns(report) < first_fault_ns;
-        all.retain(|one| wanted.is_some() || needs_no_fault(one) != needs_no_fault(&chosen));
+        let is_passed_over =
+            |one: &Violation| wanted.is_some_and(|wanted| !one.id.to_string().starts_with(&format!("{wanted}/")));
+        all.retain(|one| is_passed_over(one) || needs_no_fault(one) != needs_no_fault(&chosen));
 
         let known = earlier.into_iter().flat_map(|earlier| earlier.others);
         let failure = Self {

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use itertools::Itertools as _;
 use tribunal_checker::minimise::smallest;
-use tribunal_history::{Manifest, Record as _, Report, Schedule, Step};
+use tribunal_history::{Finding, Manifest, Record as _, Report, Schedule, Step};
 use tribunal_nemesis::walk::is_walk;
 
 use super::sequence::SmallerTests;
@@ -397,7 +397,7 @@ fn reproduce(tries: &mut Tries<'_>, causes: &[FaultSource], moves: &[Move]) -> a
     Ok(TryResult::Passed)
 }
 
-/// Returns the sets of causes to start from, the most promising first. None of them lasts beyond `length_max`.
+/// Returns the sets of causes to start from, the most promising first. They end at about `length_max`.
 fn candidate_fault_sets(
     original: &Reproduction,
     steps: &[Step],
@@ -407,6 +407,9 @@ fn candidate_fault_sets(
     let Reproduction { report, dir, .. } = original;
     let triggers = &nemesis.triggers.triggers;
     let custom = nemesis.custom_names();
+
+    // An outage is placed at its start, but is a failure only because it lasts.
+    let is_outage = original.finding().is_some_and(Finding::is_outage) && !original.violation.id.is_crash();
     let with = |steps: &[Step], triggers: Vec<Trigger>| {
         let end_ms = length_max.as_millis() as u64;
         let steps = steps
@@ -414,7 +417,10 @@ fn candidate_fault_sets(
             .filter(|step| step.at_ms < end_ms)
             .map(|step| FaultSource::Step {
                 step: Step {
-                    duration_ms: step.duration_ms.min(end_ms - step.at_ms),
+                    duration_ms: match is_outage && !is_walk(&step.fault) {
+                        true => step.duration_ms,
+                        false => step.duration_ms.min(end_ms - step.at_ms),
+                    },
                     ..step.clone()
                 },
                 original: step.clone(),

@@ -15,7 +15,7 @@ if started.exists() and "no-restart" in bugs:
     sys.exit("cannot open the log")
 started.touch()
 if "exit-after-pause" in bugs and Path(data).parent.name == "n2":
-    signal.signal(signal.SIGCONT, lambda *_: sys.exit("the lease has expired"))
+    signal.signal(signal.SIGCONT, lambda *_: sys.exit("fatal: the lease has expired"))
 
 host, port = address.rsplit(":", 1)
 server = socket.create_server((host, int(port)), backlog=128)
