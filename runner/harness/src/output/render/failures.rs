@@ -20,7 +20,7 @@ impl TestResults {
         // What shows before any fault is no symptom of something that came after one.
         let first_faults = self.findings.first().map_or(0, |first| self.faults_before(first));
         for failure in failures.iter_mut().filter(|_| first_faults > 0) {
-            if failure.class == PropertyClass::Safety && self.faults_needed(failure) == 0 {
+            if failure.id.anomaly().is_some() && self.faults_needed(failure) == 0 {
                 failure.after = None;
             }
         }
