@@ -258,9 +258,8 @@ impl<'a> FindingMessages<'a> {
     /// Returns the node of an operation, and then the leader to which it may have forwarded it.
     fn serving_nodes(&self, operation: &DrawnOperation, period_ns: &RangeInclusive<u64>) -> Vec<NodeId> {
         let leads = |node| self.course.node_at(node, operation.invoked_ns).status.leads(node);
-        let is_request = |one: &&Transfer| one.from == operation.node && one.message.request_sent_ns.is_none();
-        let requests = self.transfers.iter().filter(is_request);
-        let asked = requests.filter(|one| period_ns.contains(&one.message.sent_ns) && one.is_received_in(period_ns));
+        let sent = self.transfers.iter().filter(|one| one.from == operation.node);
+        let asked = sent.filter(|one| one.is_request_in(period_ns));
 
         let leader = asked
             .map(|one| one.to)
@@ -320,12 +319,17 @@ impl<'a> FindingMessages<'a> {
         let nodes = self.serving_nodes(operation, period_ns);
         let mut texts = Vec::new();
         for node in nodes.iter().copied() {
-            let received = self.transfers.iter().filter(|one| one.to == node);
-            let received = received.filter(|one| one.is_received_in(period_ns)).collect_vec();
+            // The leader cannot have known of a forwarded operation before a message from its node.
+            let to_node = || self.transfers.iter().filter(|one| one.to == node);
+            let forwarded = to_node().filter(|one| one.from == operation.node && one.is_request_in(period_ns));
+            let forwarded_ns = forwarded.filter_map(|one| one.message.arrived_ns).min();
+            let period_ns = &(forwarded_ns.unwrap_or(operation.invoked_ns)..=*period_ns.end());
+
+            let received = to_node().filter(|one| one.is_received_in(period_ns)).collect_vec();
             let has_decided = nodes.last() == Some(&node);
             if has_decided {
                 let peers = self.course.nodes.iter().copied().filter(|peer| *peer != node);
-                texts.push(words::tell_received(operation, node, peers, &received));
+                texts.push(words::tell_received(operation, node, forwarded_ns, peers, &received));
             }
 
             // A node that has only forwarded the operation can get it wrong only with the reply to another request.
@@ -333,7 +337,8 @@ impl<'a> FindingMessages<'a> {
                 |one: &&Transfer| one.message.request_sent_ns.is_some_and(|ns| ns < operation.invoked_ns);
             let suspect = self.suspect_burst(node, period_ns, &received);
             let suspect = suspect.filter(|burst| has_decided || burst.transfers.iter().any(is_other_reply));
-            texts.extend(suspect.map(|burst| {
+            texts.extend(suspect.map(|mut burst| {
+                burst.predates_ns = Some(operation.invoked_ns);
                 let event = (format!("{} responded", operation.node), *period_ns.end());
                 words::tell_late(&burst, event, self.transfers)
             }));
@@ -372,13 +377,7 @@ impl<'a> FindingMessages<'a> {
         // A reply can change what a node believes about its peer, so the last one comes before any other message.
         let has_reply = |burst: &Burst<'_>| burst.transfers.iter().any(|one| one.message.request_sent_ns.is_some());
         let bursts = self.late_bursts(|one| one.to == node && is_suspect(one));
-        let burst = bursts
-            .into_iter()
-            .max_by_key(|burst| (has_reply(burst), burst.time_ns))?;
-        Some(Burst {
-            predates_ns: Some(start_ns),
-            ..burst
-        })
+        bursts.into_iter().max_by_key(|burst| (has_reply(burst), burst.time_ns))
     }
 }
 

@@ -1,3 +1,4 @@
+use tribunal_history::report::LeaderSpan;
 use tribunal_history::{AnomalyClass, Event, Finding, Incarnation, NodeEvent, NodeState, ProcessId, Seq, Value};
 use tribunal_world_process::network::Message;
 
@@ -41,11 +42,15 @@ fn lost_request(peer: u16, sent_ms: u64) -> Message {
 }
 
 /// Returns the story and the steps for a write that n1 serves from 2 s until 2.1 s.
-fn explain(messages: Vec<Message>, events: &[Event], dropped_until_ns: Option<u64>) -> (Vec<String>, Vec<String>) {
+fn explain(
+    messages: Vec<Message>,
+    (events, leaders): (&[Event], &[LeaderSpan]),
+    dropped_until_ns: Option<u64>,
+) -> (Vec<String>, Vec<String>) {
     let records = Records {
         events,
         faults: &[],
-        leaders: &[],
+        leaders,
         samples: &[],
         power_losses: &[],
     };
@@ -101,7 +106,7 @@ fn held_reply_before_an_acknowledgment_is_told_and_drawn() {
     let mut messages = Vec::from(exchange(2, 1_000, 1_097));
     messages.extend([lost_request(2, 2_001), lost_request(2, 2_051)]);
 
-    let (story, steps) = explain(messages, &[], None);
+    let (story, steps) = explain(messages, (&[], &[]), None);
     assert_eq!(
         story,
         [
@@ -124,7 +129,7 @@ fn held_reply_before_an_acknowledgment_is_told_and_drawn() {
 #[test]
 fn heartbeats_are_one_arrow_during_an_operation_and_none_outside() {
     let messages = (0..300).flat_map(|beat| exchange(2, 5 + beat * 10, 0));
-    let (_, steps) = explain(messages.collect(), &[], None);
+    let (_, steps) = explain(messages.collect(), (&[], &[]), None);
     assert_eq!(
         steps,
         ["2006 n1 asked n2, which replied: 10 requests “append”, the last sent at 2.096 s"]
@@ -148,13 +153,38 @@ fn message_for_a_paused_node_is_late() {
             detail: String::new(),
         })
     });
-    let (story, _) = explain(exchange(2, 499, 0).into(), &events, None);
+    let (story, _) = explain(exchange(2, 499, 0).into(), (&events, &[]), None);
     assert!(story[1].contains("waited until n1 resumed at 2.050 s"), "{story:?}");
 }
 
 #[test]
+fn forwarded_operation_begins_for_the_leader_when_it_can_have_arrived() {
+    let [forward, _] = exchange(2, 2_050, 0);
+    let from_leader = exchange(3, 2_049, 0).map(|message| Message {
+        from: message.from.max(2),
+        to: message.to.max(2),
+        ..message
+    });
+    let leader = LeaderSpan {
+        node: NodeId(2),
+        term: 1,
+        start_ns: 0,
+        end_ns: 3_000 * MS,
+    };
+
+    let (story, _) = explain([&[forward][..], &from_leader].concat(), (&[], &[leader]), None);
+    assert_eq!(
+        story,
+        [
+            "If it was forwarded, write k = 1 reached n2 at 2.050 s or later. From then until the response, n3 replied only \
+          to requests that n2 had sent earlier, and n2 received new messages from n1."
+        ]
+    );
+}
+
+#[test]
 fn dropped_messages_are_not_taken_for_silence() {
-    let (story, _) = explain(exchange(2, 2_600, 0).into(), &[], Some(2_500 * MS));
+    let (story, _) = explain(exchange(2, 2_600, 0).into(), (&[], &[]), Some(2_500 * MS));
     assert_eq!(
         story,
         ["The messages until 2.500 s are no longer recorded, since the run sent too many after them."]

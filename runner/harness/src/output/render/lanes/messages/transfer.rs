@@ -110,6 +110,16 @@ impl Transfer {
         })
     }
 
+    /// Returns true if it is no reply, and was both sent and received in a period.
+    pub(super) fn is_request_in(&self, period_ns: &RangeInclusive<u64>) -> bool {
+        let Message {
+            sent_ns,
+            request_sent_ns,
+            ..
+        } = self.message;
+        request_sent_ns.is_none() && period_ns.contains(&sent_ns) && self.is_received_in(period_ns)
+    }
+
     /// Returns what a request and its reply have in common.
     pub(super) fn exchange(&self) -> Option<(usize, u64)> {
         let request_ns = match self.message.is_from_server {

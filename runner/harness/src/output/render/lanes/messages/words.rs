@@ -75,17 +75,19 @@ pub(super) fn describe_step(burst: &Burst<'_>) -> String {
     text
 }
 
-/// Says what a node has received from each peer during an operation.
+/// Says what a node has received from each peer during an operation, or since it may have been forwarded to that node.
 pub(super) fn tell_received(
     operation: &DrawnOperation,
     node: NodeId,
+    forwarded_ns: Option<u64>,
     peers: impl Iterator<Item = NodeId>,
     received: &[&Transfer],
 ) -> String {
+    let start_ns = forwarded_ns.unwrap_or(operation.invoked_ns);
     let classify = |one: &Transfer| match one.message.request_sent_ns {
-        Some(ns) if ns >= operation.invoked_ns => News::NewReply,
+        Some(ns) if ns >= start_ns => News::NewReply,
         Some(_) => News::OldReply,
-        None if one.message.sent_ns < operation.invoked_ns => News::OldMessage,
+        None if one.message.sent_ns < start_ns => News::OldMessage,
         None if one.message.is_from_server => News::NewFromServer,
         None => News::NewMessage,
     };
@@ -109,7 +111,14 @@ pub(super) fn tell_received(
             News::Nothing => format!("{node} received nothing from {peers}"),
         }
     });
-    format!("During {}, {}.", operation.label, parts.format(", and "))
+    let label = &operation.label;
+    let period = match forwarded_ns.map(moment) {
+        Some(time) => {
+            format!("If it was forwarded, {label} reached {node} at {time} or later. From then until the response")
+        }
+        None => format!("During {label}"),
+    };
+    format!("{period}, {}.", parts.format(", and "))
 }
 
 /// Tells of a burst that arrived late, and before an event with its time. `all` are the messages of the run.
