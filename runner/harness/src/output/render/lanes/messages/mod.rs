@@ -141,6 +141,13 @@ impl<'a> FindingMessages<'a> {
         if self.transfers.is_empty() {
             return sentences;
         }
+        sentences.extend(self.silent_since_ns().map(|ns| {
+            let [start, end] = [ns, *self.story_ns().end()].map(moment);
+            (
+                ns,
+                format!("From {start} until {end}, no node sent a message to another over the network."),
+            )
+        }));
         for (operation, period_ns) in self.operations().filter(|(one, _)| one.ending != Ending::Info) {
             let texts = self.describe_operation(operation, &period_ns);
             sentences.extend(texts.into_iter().map(|text| (*period_ns.end(), text)));
@@ -235,7 +242,7 @@ impl<'a> FindingMessages<'a> {
         });
         let mut foci = operations.collect_vec();
         if foci.is_empty() {
-            let last_ns = *self.story_ns().end();
+            let last_ns = self.silent_since_ns().unwrap_or(*self.story_ns().end());
             foci.push(Focus {
                 occasion: Occasion::End,
                 nodes: self.course.nodes.clone(),
@@ -249,6 +256,14 @@ impl<'a> FindingMessages<'a> {
             period_ns,
         }));
         foci
+    }
+
+    /// Returns the time of the last message, if a violation without operations ends in a long silence.
+    fn silent_since_ns(&self) -> Option<u64> {
+        let end_ns = *self.story_ns().end();
+        let sent_ns = self.transfers.iter().map(|one| one.message.sent_ns);
+        let last_ns = sent_ns.take_while(|ns| *ns <= end_ns).last()?;
+        (self.subject.origin.or(self.subject.culprit).is_none() && end_ns - last_ns > LAST_PERIOD_NS).then_some(last_ns)
     }
 
     fn story_ns(&self) -> RangeInclusive<u64> {
