@@ -77,8 +77,8 @@ pub struct Recurrence {
     pub failure: ChosenFailure,
     /// The number of runs with each other failure, and the first of them.
     other_failures: BTreeMap<FailureId, (u32, PathBuf)>,
-    /// The number of runs with each harness error.
-    errors: BTreeMap<String, u32>,
+    /// The number of runs with each kind of harness error, and the text of the first.
+    errors: BTreeMap<String, (u32, String)>,
     /// The outcomes of all runs, and the last run that had the failure.
     totals: Totals,
     example: Option<PathBuf>,
@@ -185,8 +185,14 @@ impl Recurrence {
 
     /// Takes a run that did not work.
     pub(crate) fn observe_error(&mut self, error: &str) -> Trial {
-        let first_line = error.lines().next().unwrap_or_default();
-        *self.errors.entry(visible(first_line).to_string()).or_default() += 1;
+        let first_line = error.lines().next().unwrap_or_default().trim_end_matches(':');
+
+        // The same error names another directory, port or node in each run.
+        let kind = first_line.replace(|c: char| !c.is_alphabetic(), "");
+        self.errors
+            .entry(kind)
+            .or_insert_with(|| (0, visible(first_line).to_string()))
+            .0 += 1;
         self.preempted += 1;
         Trial::Preempted
     }
@@ -207,7 +213,7 @@ impl Recurrence {
 
     /// Returns the number of runs that ended with a harness error.
     pub fn error_count(&self) -> u32 {
-        self.errors.values().sum()
+        self.errors.values().map(|(count, _)| count).sum()
     }
 
     /// Returns a line for each other failure and each harness error.
@@ -216,8 +222,8 @@ impl Recurrence {
         let failures = self.other_failures.iter();
         let failures = failures
             .map(|(id, (count, dir))| format!("another failure in {}: {id}, as in {}", runs(count), dir.display()));
-        let errors = self.errors.iter();
-        let errors = errors.map(|(error, count)| format!("a harness error in {}: {error}", runs(count)));
+        let errors = self.errors.values();
+        let errors = errors.map(|(count, error)| format!("a harness error in {}: {error}", runs(count)));
         failures.chain(errors).collect()
     }
 
