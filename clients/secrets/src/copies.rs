@@ -17,9 +17,12 @@ pub fn hide_in_configuration(text: &str) -> Cow<'_, str> {
 
 /// Like [`hide_in_configuration`], for a language that quotes its strings. `token = nextToken()` is no secret there.
 pub fn hide_in_source(text: &str) -> Cow<'_, str> {
+    // A line without punctuation may be a setting in a string of several lines.
     let comments = text.lines().filter_map(|line| {
         let line = line.trim_start();
-        line.strip_prefix('#').or_else(|| line.strip_prefix("//"))
+        let plain =
+            Some(line).filter(|line| !line.contains(['=', ':', '(', ',', ';', '{']) && line.split(' ').count() == 2);
+        line.strip_prefix('#').or_else(|| line.strip_prefix("//")).or(plain)
     });
     hide_with(
         text,
@@ -44,11 +47,33 @@ fn secrets_in_literals(text: &str) -> Vec<(String, Reach)> {
             let Some((literal, _)) = line[start + 1..].split_once(&line[start..=start]) else {
                 break;
             };
-            secrets.extend(secrets_in_setting(label_at_end(&line[..start]), literal));
+            let before = without_string_prefix(&line[..start]);
+            for label in [label_at_end(before), label_before_type(before)] {
+                secrets.extend(secrets_in_setting(label, literal));
+            }
             position = start + literal.len() + 2;
         }
     }
     secrets
+}
+
+/// Removes the `b` of `b"…"`, and the like.
+fn without_string_prefix(text: &str) -> &str {
+    let before = text.trim_end_matches(['b', 'f', 'r', 'u']);
+    if before.ends_with([' ', '=', ':']) {
+        before
+    } else {
+        text
+    }
+}
+
+/// Returns the name in `name: Type = `.
+fn label_before_type(text: &str) -> &str {
+    let colon = text
+        .trim_end()
+        .strip_suffix('=')
+        .and_then(|declaration| declaration.rfind(':'));
+    colon.map_or("", |colon| label_at_end(&text[..=colon]))
 }
 
 /// Returns the name in `name = `, `"name": ` or `"--name", `.
@@ -78,6 +103,9 @@ mod tests {
             (r#"{"api_key": "Kx82-copy"}"#, r#"{"api_key": "..."}"#),
             (r#"run(["--password", "Kx83copy"])"#, r#"run(["--password", "..."])"#),
             ("url = 'redis://app:Kx84copy@host'", "url = 'redis://app:...@host'"),
+            ("PASSWORD: str = 'Kx87-copy'", "PASSWORD: str = '...'"),
+            ("PASSWORD = b'Kx88-copy'", "PASSWORD = b'...'"),
+            ("requirepass Kx89copy", "requirepass ..."),
             ("# password: Kx85copy", "# password: ..."),
         ] {
             assert_eq!(hide_in_source(line), expected);
@@ -99,5 +127,10 @@ mod tests {
             "port 1\nrequirepass ...\n"
         );
         assert_eq!(crate::hide("Kx86copy"), "Kx86copy");
+        assert_eq!(hide_in_configuration("${DB_PASSWORD:-Kx90copy}"), "${DB_PASSWORD:-...}");
+        assert_eq!(
+            hide_in_configuration("<password>Kx91copy</password>"),
+            "<password>...</password>"
+        );
     }
 }

@@ -47,7 +47,9 @@ fn is_name_character(character: char) -> bool {
 pub(crate) fn follows_label(before: &[u8]) -> bool {
     let before = String::from_utf8_lossy(&before[before.len().saturating_sub(LABEL_BYTES_MAX)..]);
     let before = before.trim_end_matches("Bearer ").trim_end_matches("Basic ");
-    let label = before.trim_end_matches([' ', '\t', '=', ':', '"', '\'']);
+    let label = before
+        .trim_end_matches(":-")
+        .trim_end_matches([' ', '\t', '=', ':', '>', '"', '\'']);
     label.len() < before.len() && label.rsplit(|c| !is_name_character(c)).next().is_some_and(is_label)
 }
 
@@ -112,6 +114,20 @@ fn is_attached_password(word: &str) -> bool {
 fn values_after<'a>(before: &str, name: &str, after: &'a str) -> Vec<&'a str> {
     let is_first_on_line = before.trim_end_matches([' ', '\t']).rsplit('\n').next() == Some("");
     let is_keyword = name.starts_with('-') || is_first_on_line || !name.contains(char::is_lowercase);
+
+    // The default of a shell's variable, and the text of an XML element.
+    let enclosed = [("${", ":-", '}'), ("<", ">", '<')]
+        .into_iter()
+        .find_map(|(opening, separator, closing)| {
+            let (value, _) = after
+                .strip_prefix(separator)
+                .filter(|_| before.ends_with(opening))?
+                .split_once(closing)?;
+            Some(value).filter(|value| !value.contains(char::is_whitespace))
+        });
+    if let Some(value) = enclosed {
+        return values_on_line(value);
+    }
 
     let after = after.strip_prefix(QUOTES).unwrap_or(after);
     let rest = match after.trim_start_matches([' ', '\t']).strip_prefix(['=', ':']) {

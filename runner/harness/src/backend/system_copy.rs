@@ -233,7 +233,7 @@ fn read_part(absolute: PathBuf, folder: &Path, is_of_project: bool, has_room: bo
 
     let state = match text.flatten().filter(|text| !text.contains('\0')) {
         _ if !is_of_project => FileState::Installed,
-        _ if has_secret_name(&absolute) => FileState::Secret,
+        _ if has_secret_path(&absolute, folder) => FileState::Secret,
         Some(text) if text.contains("PRIVATE KEY-----") => FileState::Secret,
         Some(text) => {
             let quotes_strings = has_extension(&absolute, &format!("{SOURCE_EXTENSIONS} cjs"));
@@ -258,16 +258,24 @@ fn read_part(absolute: PathBuf, folder: &Path, is_of_project: bool, has_room: bo
     }
 }
 
-/// Returns true for a file such as `.pgpass`, `node.key` or `admin-password.txt`, whose secret has no label.
-fn has_secret_name(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-    let is_secret_word = |word: &str| {
-        ["key", "keyfile", "secrets", "auth"].contains(&word) || is_secret_option(word.trim_end_matches("file"), &name)
-    };
+/// Returns true for a file such as `.pgpass`, `node.key` or `secrets/admin.txt`, whose secret has no label, or a link to one.
+fn has_secret_path(path: &Path, folder: &Path) -> bool {
     let is_code = has_extension(path, SOURCE_EXTENSIONS) || is_executable(path);
-    name.starts_with('.')
-        || has_extension(path, SECRET_EXTENSIONS)
-        || !is_code && name.split(['.', '-', '_']).any(is_secret_word)
+    let is_secret_name = |name: &str| {
+        let is_secret_word = |word: &str| {
+            ["key", "keys", "keyfile", "secrets", "auth"].contains(&word)
+                || is_secret_option(word.trim_end_matches("file"), name)
+        };
+        name.starts_with('.') || !is_code && name.split(['.', '-', '_']).any(is_secret_word)
+    };
+
+    let real = path.canonicalize().ok().zip(folder.canonicalize().ok());
+    let real = real.map(|(path, folder)| relative_path(&path, &folder));
+    real.into_iter().chain([relative_path(path, folder)]).any(|path| {
+        let mut names = path.iter().filter(|name| *name != "..");
+        has_extension(&path, SECRET_EXTENSIONS)
+            || names.any(|name| is_secret_name(&name.to_string_lossy().to_lowercase()))
+    })
 }
 
 fn is_executable(path: &Path) -> bool {
@@ -317,6 +325,17 @@ fn commit_of(directory: &Path) -> Option<Commit> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn directories_can_make_a_file_secret() {
+        let is_secret = |path: &str| has_secret_path(&Path::new("/.home/app").join(path), Path::new("/.home/app"));
+        assert!(
+            [".secrets/db", "secrets/admin.txt", ".pgpass"]
+                .into_iter()
+                .all(is_secret)
+        );
+        assert!(!["conf/node.toml", "auth/server.py"].into_iter().any(is_secret));
+    }
 
     #[test]
     fn copy_has_the_named_files_and_no_secret() {
