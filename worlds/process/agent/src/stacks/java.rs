@@ -27,12 +27,19 @@ pub(super) fn stacks(process: Process, maps: &str) -> Option<String> {
         inner_pid: process.innermost_pid()?,
     };
 
-    let mut stacks = jvm.run("Thread.print -l")?;
+    let mut stacks = jvm.run("Thread.print -l");
     // That command leaves out virtual threads, whose carriers belong to such a pool.
-    if stacks.contains("ForkJoinPool") || stacks.contains("VirtualThread") {
+    if let Some(stacks) = &mut stacks
+        && (stacks.contains("ForkJoinPool") || stacks.contains("VirtualThread"))
+    {
         stacks.extend(jvm.virtual_threads());
     }
-    Some(stacks)
+
+    // A JVM that is killed would leave its socket behind. It opens a new one when it is asked again.
+    if stacks.is_some() {
+        let _ = fs::remove_file(jvm.socket_path());
+    }
+    stacks
 }
 
 struct Jvm {
@@ -55,8 +62,12 @@ impl Jvm {
         Some(String::from_utf8_lossy(output).into_owned())
     }
 
+    fn socket_path(&self) -> String {
+        format!("{}/tmp/.java_pid{}", self.root, self.inner_pid)
+    }
+
     fn connect(&self) -> Option<UnixStream> {
-        let socket = UnixStream::connect(format!("{}/tmp/.java_pid{}", self.root, self.inner_pid)).ok()?;
+        let socket = UnixStream::connect(self.socket_path()).ok()?;
 
         // A JVM in another PID namespace can have the same pid, and the same `/tmp`.
         let peer = rustix::net::sockopt::socket_peercred(&socket).ok()?;
@@ -99,7 +110,7 @@ impl Jvm {
         let options = ["cmdline", "environ"].map(|name| read_text(&format!("{directory}/{name}")));
         caught.is_some_and(|mask| mask & (1 << (Signal::SIGQUIT as u32 - 1)) != 0)
             && names.contains("Signal Dispatch")
-            && !names.contains("Attach Listener")
+            && !(names.contains("Attach Listener") && fs::exists(self.socket_path()).unwrap_or(true))
             && !options.concat().contains("+DisableAttachMechanism")
     }
 

@@ -15,8 +15,12 @@ pub(super) fn stacks(process: Process) -> Option<String> {
     let link = format!("/proc/{}/exe", process.pid);
     let program = fs::read_link(&link).ok()?;
     let version = program.file_name()?.to_str()?.strip_prefix("python")?;
-    let minor = version.strip_prefix("3.").and_then(|minor| minor.parse::<u32>().ok());
-    if minor.is_some_and(|minor| minor < MINOR_VERSION_MIN) {
+    let minor = version
+        .strip_prefix("3.")
+        .and_then(|minor| minor.trim_end_matches('t').parse::<u32>().ok());
+
+    // Any other name may be the store itself, which must not be started again.
+    if !minor.map_or(["", "3"].contains(&version), |minor| minor >= MINOR_VERSION_MIN) {
         return None;
     }
 
