@@ -55,7 +55,10 @@ impl Workload {
                 functions,
             };
             let messages = Messages::new(workload, settings, context.lane);
-            messages.with_read_share(context.read_share).with_rotation(rotation)
+            messages
+                .with_read_share(context.read_share)
+                .with_rotation(rotation)
+                .with_retired_keys(context.retired_keys.clone())
         };
         let functions = context.functions.clone();
         let rotation = context.key_rotation.clone();

@@ -108,6 +108,9 @@ pub struct GeneratorContext {
     /// The keys of transactions, if all clients of the run move to new ones together.
     #[doc(hidden)]
     pub key_rotation: Option<crate::rotation::KeyRotation>,
+    /// The keys that all clients have left because transactions on them kept failing.
+    #[doc(hidden)]
+    pub retired_keys: crate::rotation::KeyRotation,
     /// Receives the roles of the functions of a user's workload.
     #[doc(hidden)]
     pub roles: crate::roles::FunctionRoles,
@@ -132,6 +135,7 @@ impl GeneratorContext {
             allows_stale_reads: false,
             read_share: None,
             key_rotation: None,
+            retired_keys: crate::rotation::KeyRotation::default(),
             has_versions: false,
             has_key_limit: false,
             roles: crate::roles::FunctionRoles::default(),

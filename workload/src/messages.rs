@@ -188,6 +188,8 @@ pub struct Messages {
     lists: BTreeMap<u64, u64>,
     /// Replaces `lists`, if all clients move to fresh keys together.
     rotation: Option<KeyRotation>,
+    /// All clients leave a failing key together, or a node that was cut off would get no reads of what it has missed.
+    retired: KeyRotation,
     failures: FailureStreaks,
     /// True if transactions write registers instead of appending to lists.
     has_registers: bool,
@@ -217,6 +219,7 @@ impl Messages {
             settings,
             lists: BTreeMap::new(),
             rotation: None,
+            retired: KeyRotation::default(),
             failures: FailureStreaks::default(),
             has_registers: false,
             opening_total: None,
@@ -266,6 +269,10 @@ impl Messages {
         self
     }
 
+    pub(crate) fn with_retired_keys(self, retired: KeyRotation) -> Self {
+        Self { retired, ..self }
+    }
+
     fn random_key(&self, rng: &mut ChaCha8Rng) -> String {
         let keys = u64::from(self.settings.keys.get());
         // Half of the accesses go to the first fifth of the keys, so that transactions conflict.
@@ -274,7 +281,11 @@ impl Messages {
         if let Some(rotation) = &self.rotation {
             return key_name(rotation.current_key(slot, keys));
         }
-        key_name(self.lists.get(&slot).unwrap_or(&slot))
+        key_name(
+            self.retired
+                .current_key(slot, keys)
+                .max(*self.lists.get(&slot).unwrap_or(&slot)),
+        )
     }
 
     /// Moves on from the keys that a transaction filled, or found to be full.
@@ -310,12 +321,8 @@ impl Messages {
             .iter()
             .filter_map(|key| key.strip_prefix('k')?.parse::<u64>().ok());
         for number in BTreeSet::from_iter(numbers) {
-            if !self.failures.count(number % keys, is_ok) {
-                continue;
-            }
-            match &self.rotation {
-                Some(rotation) => rotation.retire(number, keys),
-                None => _ = self.lists.insert(number % keys, number + keys),
+            if self.failures.count(number % keys, is_ok) {
+                self.rotation.as_ref().unwrap_or(&self.retired).retire(number, keys);
             }
         }
     }

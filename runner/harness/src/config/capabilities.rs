@@ -168,6 +168,8 @@ pub struct SystemTraits {
     pub functions: BTreeMap<String, BTreeSet<String>>,
     /// The keys of transactions, if all clients of the run move to new ones together.
     pub key_rotation: Option<tribunal_workload::KeyRotation>,
+    /// The keys that all clients have left because transactions on them kept failing.
+    pub retired_keys: tribunal_workload::KeyRotation,
     /// The factor by which a slow link makes operations take longer than usual.
     pub slowdown: u32,
     pub leadership: Leadership,
@@ -207,6 +209,7 @@ impl SystemTraits {
             built_in_client: None,
             functions: BTreeMap::new(),
             key_rotation: None,
+            retired_keys: tribunal_workload::KeyRotation::default(),
             slowdown: 1,
             leadership: Leadership::Elected,
             quorum: None,

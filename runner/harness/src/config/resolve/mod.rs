@@ -211,6 +211,7 @@ pub(crate) fn resolve(
     if requests_volatile_disk(config) {
         spec.available(Feature::VolatileDisk)?;
     }
+    spec.system.retired_keys = KeyRotation::default();
     if profile.rotates_keys {
         spec.system.key_rotation = Some(KeyRotation::default());
     }

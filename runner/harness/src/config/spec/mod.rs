@@ -354,6 +354,7 @@ impl RunSpec {
         let mut context = GeneratorContext::new(self.clients.factory.protocol(), client, settings);
         context.functions = self.supported_functions().cloned();
         context.key_rotation = self.system.key_rotation.clone();
+        context.retired_keys = self.system.retired_keys.clone();
         context.has_versions = self.system.has_versions();
         context.has_key_limit = self.clients.limits.binds_keys;
         context.roles = self.clients.roles.clone();
