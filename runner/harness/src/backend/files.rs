@@ -185,11 +185,18 @@ pub(crate) fn check_and_report(
             ..test.report_sources()
         },
     );
+
+    // On a full disk, the report matters more than the files that go with it.
+    let note = |written: Result<(), RunError>| written.unwrap_or_else(|error| progress.notice(&format!("{error:#}")));
     if let Some(capture) = &seen.traffic {
-        evidence::save_traffic(capture, &rendered.report.findings, dir.path())?;
+        note(evidence::save_traffic(capture, &rendered.report.findings, dir.path()));
     }
     test.backend.driver().attach(spec, dir.path(), &rendered.report, seen)?;
-    system_copy::keep_for_run(spec, dir.path(), rendered.report.verdict.outcome)?;
+    note(system_copy::keep_for_run(
+        spec,
+        dir.path(),
+        rendered.report.verdict.outcome,
+    ));
     rendered.write(dir, &events, &[])?;
     Ok(rendered.report)
 }

@@ -230,6 +230,7 @@ pub(crate) struct AvailabilityCheck<'a> {
 pub(crate) struct FailoverClients<'a> {
     /// The members that serve clients.
     pub serving: &'a [NodeId],
+    /// True if they move to any node whose own status says that it leads.
     pub follow_leader: bool,
     /// False if some were not served after the faults. That violation says more about an outage that never ended.
     pub have_recovered: bool,

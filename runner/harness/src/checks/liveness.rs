@@ -48,6 +48,16 @@ impl Recovery<'_> {
             load,
             ..
         } = self;
+        if let Some(waited) = seen.restarted_after.clone().filter(|_| !seen.has_unrecovered_node()) {
+            let violation = Assessment::violated(text!(
+                "the connected nodes acknowledged no write from {} until their restart at {}",
+                moment(waited.start),
+                moment(waited.end)
+            ));
+            let property = BuiltInProperty::Recovery.property(violation.with_causes([Cause::named("not-serving")]));
+            return inconclusive_if_machine_slow(property, waited, bound, seen, events, load);
+        }
+
         let Some(progress) = &seen.progress else {
             return BuiltInProperty::Recovery.property(Assessment::untested("the run ended before its liveness phase"));
         };
@@ -63,16 +73,6 @@ impl Recovery<'_> {
         {
             let reason = format!("no majority was left, since {} had crashed", listed(exited));
             return BuiltInProperty::Recovery.property(Assessment::untested(reason));
-        }
-
-        if let Some(waited) = seen.restarted_after.clone().filter(|_| row.verdict == Outcome::Pass) {
-            let violation = Assessment::violated(text!(
-                "the connected nodes acknowledged no write from {} until their restart at {}",
-                moment(waited.start),
-                moment(waited.end)
-            ));
-            let property = BuiltInProperty::Recovery.property(violation.with_causes([Cause::named("not-serving")]));
-            return inconclusive_if_machine_slow(property, waited, bound, seen, events, load);
         }
 
         if let Some(violation) = self

@@ -78,7 +78,8 @@ pub struct Observations {
     pub interrupted: bool,
     /// True if the run ended before its time, for any reason: phases that it did not reach prove nothing.
     pub is_cut_short: bool,
-    /// True if an outage, a divergence or a stuck follower has ended the faults. The later phases go on.
+    /// True if an outage, a divergence or a stuck follower has ended the faults, or the checks that a walk makes between them.
+    /// The later phases go on.
     pub has_violation_ended_faults: bool,
     /// The wait of a walk in which the connected cluster acknowledged no write, before a restart helped.
     pub restarted_after: Option<Range<u64>>,

@@ -187,7 +187,8 @@ impl<'a> LiveRun<'a> {
             });
         let clients = FailoverClients {
             serving: &seen.members,
-            follow_leader: spec.system.routes_to_leader(),
+            // A `leader` command may wait for the missing node, and so keep the clients from a majority that serves.
+            follow_leader: spec.system.routes_to_leader() && spec.system.has_status(),
             have_recovered: !seen.has_unrecovered_node(),
         };
         let missed = match self.run.requires_failover_under_faults() {

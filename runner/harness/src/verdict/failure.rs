@@ -237,10 +237,14 @@ pub fn identify_failures(properties: &[Assessed], findings: &[Finding], causes: 
         }
     }
 
-    // A node that has crashed makes no progress either.
+    // A node that has crashed makes no progress either. An outage has a finding of its own if no such node explains it.
+    let has_outage_finding = findings.iter().any(|one| matches!(one.evidence, Evidence::Outage));
     let crash = failures.iter().find(|one| one.id.is_crash()).map(|one| one.id.clone());
     for failure in failures.iter_mut().filter(|one| one.class == PropertyClass::Liveness) {
-        failure.after = failure.after.take().or_else(|| crash.clone());
+        failure.after = failure
+            .after
+            .take()
+            .or_else(|| crash.clone().filter(|_| !has_outage_finding));
     }
     failures
         .into_iter()

@@ -23,6 +23,7 @@ use crate::checks::evidence;
 use crate::checks::evidence::Snapshots;
 use crate::checks::load::{NodeThreads, SAMPLE_INTERVAL};
 use crate::checks::observations::Observations;
+use crate::config::nemesis::trigger_set::KILL;
 use crate::config::spec::{OptionalFeature, RunSpec};
 use crate::config::{BoxClient, ClientContext, Node};
 use crate::execution::bursts::LoadControl;
@@ -131,6 +132,9 @@ async fn monitor_cluster<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, futur
         run.load.sample(nanos(run.recorder.elapsed()), threads);
     };
 
+    let mut exclusions = run.spec.nemesis.exclusions.iter();
+    let may_restart = run.spec.may_restart_nodes() && !exclusions.any(|exclusion| exclusion.applies_to(&KILL));
+
     let mut has_announced_crash = false;
     let mut last_had_majority = Duration::ZERO;
     let mut future = std::pin::pin!(future);
@@ -153,7 +157,7 @@ async fn monitor_cluster<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, futur
         }
 
         // Otherwise, the rest of the run could find no bug that needs this node.
-        let goes_on = has_announced_crash && !run.is_cut_short() && run.recorder.is_in(Phase::Safety);
+        let goes_on = has_announced_crash && may_restart && !run.is_cut_short() && run.recorder.is_in(Phase::Safety);
         if let Some(Err(error)) = cluster.filter(|_| goes_on).map(Cluster::restart_crashed) {
             Harness::current().report(format_args!("cannot restart a crashed node: {error}"));
         }

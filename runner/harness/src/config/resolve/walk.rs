@@ -1,5 +1,6 @@
 //! Checks that a run can walk between majorities, and completes a default run with a walk and a final restart.
 
+use crate::config::capabilities::DiskModel;
 use tribunal_history::FaultKind;
 use tribunal_nemesis::Exclusion;
 use tribunal_nemesis::walk::{NAME, NODES_MIN};
@@ -106,6 +107,13 @@ impl RunSpec {
         !self.disk_model().loses_unsynced_writes()
             || self.config.disk.is_some()
             || !not_tolerated.contains(&ToleranceAssumption::PowerFailures)
+    }
+
+    /// Returns true if Tribunal may restart nodes unasked. One without a disk forgets everything, which only a user can
+    /// declare to be fair.
+    pub(crate) fn may_restart_nodes(&self) -> bool {
+        let has_disk = self.disk_model() != DiskModel::Unused;
+        self.tolerates_its_kills() && (has_disk || self.nemesis.kinds.contains(&FaultKind::Kill))
     }
 
     /// Returns the run of the faults that are drawn before a walk or beside it.

@@ -117,7 +117,7 @@ impl<W: World> PhaseRunner<'_, W> {
             set: walk.set,
         };
         seen.holdings = walk.divergence;
-        seen.has_violation_ended_faults = link.has_found_violation();
+        seen.has_violation_ended_faults = link.result().has_violation();
         seen.rollout = Rollout {
             nodes: nemesis.target.nodes(),
             serving: self.world.nodes(),

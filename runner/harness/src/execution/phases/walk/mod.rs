@@ -19,8 +19,8 @@ use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_env::{AsyncRuntime as _, Env, Purpose, Stream};
+use tribunal_history::NodeId;
 use tribunal_history::time::moment;
-use tribunal_history::{FaultKind, NodeId};
 use tribunal_nemesis::walk::{Load, Order, WalkLink, WalkResult, WalkRules};
 use tribunal_nemesis::{Target as _, Waited};
 use tribunal_world::{TaskLost, World};
@@ -31,7 +31,7 @@ use self::set::SetClients;
 use super::{POLL_INTERVAL, PhaseRunner};
 use crate::checks::coverage::upgrade::Audit;
 use crate::checks::replica_dumps::NodeDumps;
-use crate::config::capabilities::{DiskModel, Leadership};
+use crate::config::capabilities::Leadership;
 use crate::config::settings::values::FaultTiming;
 use crate::execution::inspection::Expectation;
 use crate::execution::recorder::Recorder;
@@ -77,9 +77,7 @@ impl<W: World> PhaseRunner<'_, W> {
         rules.supporting = target.nodes();
         rules.supporting.retain(|node| !self.world.nodes().contains(node));
 
-        // A node without a disk forgets everything, which only a user can declare to be fair.
-        let has_disk = spec.disk_model() != DiskModel::Unused;
-        rules.may_restart = spec.tolerates_its_kills() && (has_disk || spec.nemesis.kinds.contains(&FaultKind::Kill));
+        rules.may_restart = spec.may_restart_nodes();
 
         // Only the walk's own clients are certain to keep writing.
         let has_clients = spec.walk_request_limits().total() > 0;
