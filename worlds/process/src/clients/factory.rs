@@ -116,7 +116,8 @@ impl ClientFactory {
             .filter_map(|node| Some((node, transport(node)?)));
         let names_leader = layout.declares(|file| file.leader.is_some() || file.status.is_some());
         let leader = names_leader.then(|| self.leader.clone());
-        Some(client.with_routing(transports.collect(), leader, number))
+        let may_try_followers = !layout.declares(|file| file.client.has_stale_followers);
+        Some(client.with_routing(transports.collect(), leader, number, may_try_followers))
     }
 
     /// Returns a client for the probes of `node`.

@@ -249,7 +249,10 @@ impl StatusLog {
                     let times = count.format_with_noun("time");
                     format!("a follower reached its leader's index {times}")
                 },
-                "no leader and follower both reported `applied` or `commit`",
+                match self.has_shown_leader && (self.has_field("applied") || self.has_field("commit")) {
+                    true => "the run did not get to a wait for the followers",
+                    false => "no leader and follower both reported `applied` or `commit`",
+                },
             ),
         })
     }

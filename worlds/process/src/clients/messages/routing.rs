@@ -7,10 +7,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::time::{Duration, Instant};
 
 use tribunal_history::NodeId;
 
 use super::{MessageClient, Transport};
+
+/// The time without a known leader after which a client tries the nodes in turn.
+const LEADER_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The leader that the cluster has seen last.
 #[derive(Clone, Debug, Default)]
@@ -37,6 +41,10 @@ pub(super) struct Router {
     /// `None` if the system cannot name its leader, so that the client tries the nodes in turn.
     leader: Option<KnownLeader>,
     follows_leader_at_once: bool,
+    /// False if the client must never ask a node that is not known to lead.
+    may_try_followers: bool,
+    /// The time since which it has been without a leader.
+    leaderless_since: Option<Instant>,
     /// True if the client has not chosen a node yet, or its node has failed a request.
     pub(super) must_choose: bool,
 }
@@ -48,12 +56,15 @@ impl MessageClient {
         transports: BTreeMap<NodeId, Transport>,
         leader: Option<KnownLeader>,
         number: u32,
+        may_try_followers: bool,
     ) -> Self {
         self.transports.extend(transports);
         self.router = Some(Router {
             must_choose: leader.is_some(),
             leader,
             follows_leader_at_once: number % 2 == 1,
+            may_try_followers,
+            leaderless_since: None,
         });
         self
     }
@@ -62,7 +73,15 @@ impl MessageClient {
     pub(super) fn select_next_node(&mut self) {
         let Some(router) = &mut self.router else { return };
         let known = router.leader.as_ref();
-        let next = match known.filter(|leader| leader.was_known.load(Ordering::Relaxed)) {
+        let is_leaderless = known.is_some_and(|leader| leader.get().is_none());
+        router.leaderless_since = is_leaderless.then(|| router.leaderless_since.unwrap_or_else(Instant::now));
+
+        // The new leader may serve without saying so. The cluster must not get the blame for requests that it never got.
+        let is_overdue = router
+            .leaderless_since
+            .is_some_and(|since| since.elapsed() > LEADER_PATIENCE);
+        let must_search = is_overdue && router.may_try_followers;
+        let next = match known.filter(|leader| leader.was_known.load(Ordering::Relaxed) && !must_search) {
             Some(leader) => leader
                 .get()
                 .filter(|_| router.must_choose || router.follows_leader_at_once),
