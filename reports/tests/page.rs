@@ -179,7 +179,7 @@ fn page_lists_original_command_first() {
     let mut commands = |recorded: &[&str]| {
         report.commands = recorded.iter().map(|command| format!("tribunal {command}")).collect();
         let page = html(&report, &events);
-        let shown = page.split("Click to copy\">tribunal ").skip(1);
+        let shown = page.split("Copy\">tribunal ").skip(1);
         let shown = shown.filter_map(|rest| Some(rest.split_once('<')?.0.to_owned()));
         shown.collect::<Vec<_>>()
     };

@@ -117,7 +117,7 @@ impl<'a> FailedRun<'a> {
         })
     }
 
-    /// Returns true if a node that had exited by itself was not ready at some time in this period.
+    /// Returns true if a node that had crashed was not ready at some time in this period.
     pub fn has_crashed_node(&self, period_ns: &Range<u64>) -> bool {
         let mut exits = self.node_events(NodeState::Exited);
         exits.any(|exit| {

@@ -322,7 +322,7 @@ mod tests {
     fn goroutine(id: u32, call: &str, functions: &[&str]) -> String {
         let frames = functions
             .iter()
-            .map(|name| format!("main.{name}()\n\t/home/kv/node.go:1\n"));
+            .map(|name| format!("main.{name}()\n\t/src/kv/node.go:1\n"));
         format!(
             "goroutine {id} [waiting]:\n{call}()\n\t/go/x.go:1\n{}\n",
             String::from_iter(frames)

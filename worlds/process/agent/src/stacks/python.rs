@@ -47,7 +47,7 @@ pub(super) fn stacks(process: Process) -> Option<String> {
     (read.ok()? > 0).then(|| String::from_utf8_lossy(&output).into_owned())
 }
 
-/// Returns the owner that root's files have in a user namespace. For root itself, that user is nobody special.
+/// Returns the owner that root's files have in a user namespace. Outside of one, it returns root.
 fn overflow_user() -> u32 {
     let is_initial_namespace = super::read_text("/proc/self/uid_map").contains("4294967295");
     let user = super::read_text("/proc/sys/kernel/overflowuid");
