@@ -64,7 +64,7 @@ pub fn page(summary: &CampaignSummary, notes: &Notes, dir: Option<&Path>) -> Str
         problems => visible_lines(&summary.problems),
         warnings => visible_lines(&notes.warnings),
         is_search => notes.is_search,
-        up => dir.and_then(|dir| way_back::link(dir, SUMMARY_FILE)),
+        up => dir.and_then(|dir| way_back::link(dir, SUMMARY_FILE, false)),
         grid => coverage_grid_view(notes),
         sections => TemplateValue::from_iter(notes.sections.iter().map(|(heading, text)| {
             context! { heading => visible(heading), lines => visible_lines(text) }

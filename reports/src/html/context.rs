@@ -77,6 +77,7 @@ impl<'a> RunData<'a> {
             Err(error) => (Vec::new(), Some(error)),
         };
         let lanes = lanes::assign_lanes(&operations, report.run.clients);
+        let is_simulated = report.run.seed.is_some() && report.run.started.is_none();
         let mut run = Self {
             report,
             events,
@@ -86,7 +87,7 @@ impl<'a> RunData<'a> {
             findings: Vec::new(),
             logs: Logs::default(),
             origin: dir.and_then(read_start_timestamp),
-            way_back: dir.and_then(|dir| way_back::link(dir, "report.json")),
+            way_back: dir.and_then(|dir| way_back::link(dir, "report.json", is_simulated)),
         };
         for (index, finding) in report.findings.iter().enumerate().take(FINDINGS_MAX) {
             let trace = traces.get(index).and_then(Option::as_ref);

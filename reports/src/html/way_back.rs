@@ -13,7 +13,10 @@ use crate::index;
 pub(crate) const SCRIPT: &str = include_str!("script/way-back.js");
 
 /// Returns the link of the run or campaign in `dir`, if it is in a list. `results` is the file that it writes last.
-pub(crate) fn link(dir: &Path, results: &str) -> Option<TemplateValue> {
+///
+/// A page that `is_reproducible` must be the same in every directory, so it gets no hash.
+pub(crate) fn link(dir: &Path, results: &str, is_reproducible: bool) -> Option<TemplateValue> {
+    let link_to = |text, levels, places: &[&Path]| link_to(text, levels, if is_reproducible { &[] } else { places });
     let dir = dir.canonicalize().ok()?;
     let campaign = dir
         .ancestors()
