@@ -220,10 +220,15 @@ impl<'a> FailedRun<'a> {
         }
 
         // One node can be damaged long before the cluster needs it, so any line counts that a healthy cluster did not log.
+        // The cause may be logged at any time after the last request that was served.
+        let mut earlier = self.operations.iter().filter(|one| one.invoked_ns < began_ns);
+        let served_ns = earlier
+            .rfind(|one| one.ending == Ending::Ok)
+            .map_or(began_ns, |one| one.invoked_ns);
         let healthy_until_ns = self
             .faults
             .first()
-            .map_or(began_ns, |fault| fault.start_ns.min(began_ns));
+            .map_or(served_ns, |fault| fault.start_ns.min(served_ns));
         let recurring = self.recurring_lines(healthy_until_ns, if is_lasting { &after_faults_ns } else { &outage_ns });
         finding.add_excerpt(
             RECURRING,
