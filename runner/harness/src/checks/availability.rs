@@ -230,7 +230,7 @@ pub(crate) struct AvailabilityCheck<'a> {
 pub(crate) struct FailoverClients<'a> {
     /// The members that serve clients.
     pub serving: &'a [NodeId],
-    /// True if they move to any node whose own status says that it leads.
+    /// True if they move to the leader, and try each node while none is known.
     pub follow_leader: bool,
     /// False if some were not served after the faults. That violation says more about an outage that never ended.
     pub have_recovered: bool,

@@ -187,8 +187,9 @@ impl<'a> LiveRun<'a> {
             });
         let clients = FailoverClients {
             serving: &seen.members,
-            // A `leader` command may wait for the missing node, and so keep the clients from a majority that serves.
-            follow_leader: spec.system.routes_to_leader() && spec.system.has_status(),
+            // These clients ask no follower, so a failing `leader` could keep them from a majority that serves.
+            follow_leader: spec.system.routes_to_leader()
+                && !spec.system.declares(|file| file.client.has_stale_followers),
             have_recovered: !seen.has_unrecovered_node(),
         };
         let missed = match self.run.requires_failover_under_faults() {
