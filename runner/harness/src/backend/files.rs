@@ -176,6 +176,7 @@ pub(crate) fn check_and_report(
     let mut rendered = results.render(
         policy,
         Sources {
+            is_live: real_nodes.is_some(),
             real_nodes,
             cluster: Some(ClusterTraces {
                 events: &events,

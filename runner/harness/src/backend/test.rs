@@ -126,6 +126,7 @@ impl Test {
             node_names: compose.map_or(&[][..], |compose| &compose.services),
             real_nodes: None,
             cluster: None,
+            is_live: false,
         }
     }
 

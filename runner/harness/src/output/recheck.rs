@@ -186,6 +186,7 @@ pub fn write(
             statuses: &statuses,
             checks: StatusChecks::NONE,
         }),
+        is_live: source.manifest.is_some() && config("world").is_none_or(|world| world != "simulation"),
         ..Sources::default()
     };
     let mut rendered = draft.render(policy, sources);

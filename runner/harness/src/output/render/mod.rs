@@ -42,6 +42,8 @@ pub struct Sources<'a> {
     pub node_names: &'a [String],
     pub real_nodes: Option<RealNodes<'a>>,
     pub cluster: Option<ClusterTraces<'a>>,
+    /// True for a live run, and for a later check of its history. The auditor of a simulation names the cause itself.
+    pub is_live: bool,
 }
 
 /// What a run has recorded about its nodes, in any world.
@@ -125,7 +127,7 @@ impl TestResults {
     ) -> RenderedTest {
         self.name_nodes(sources.node_names);
 
-        let is_live = sources.real_nodes.is_some() && self.outcome() == RunOutcome::Violation;
+        let is_live = sources.is_live && self.outcome() == RunOutcome::Violation;
         if is_live {
             self.lead_with_simplest(&mut failures);
         }
