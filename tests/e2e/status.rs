@@ -130,7 +130,7 @@ fn walk_waits_for_a_stuck_follower() {
     let Some(dir) = store() else { return };
     let report = run(
         &dir,
-        "--nemesis majority-walk --time-limit 90s --liveness-bound 4s",
+        "--nemesis majority-walk --time-limit 90s --liveness-bound 4s --fail-fast",
         "stuck",
     );
     assert!(has_missed_limit(&report, "followers-catch-up"), "{report:?}");
