@@ -35,6 +35,8 @@ pub(super) struct ClientLoad {
     pub avoided: Cell<Option<NodeId>>,
     pub acknowledged_writes: Cell<u64>,
     pub in_flight: Cell<u32>,
+    /// A key that one client is to write, also while they rest. Only the comparison of the replicas needs it.
+    pub extra_write: Cell<Option<String>>,
     /// The nodes whose clients have not succeeded since the tour has put them here.
     pub awaited: RefCell<BTreeSet<NodeId>>,
 }
@@ -55,6 +57,12 @@ impl ClientLoad {
 
         while !client.worker.generator.is_exhausted() {
             let is_reachable = is_routed || session.nodes.is_up(node) && self.avoided.get() != Some(node);
+            if is_reachable && let Some(key) = self.extra_write.take() {
+                let op = client.worker.generator.write(&key);
+                // Without this write, the comparison only takes lag for a difference.
+                let _ = client.perform(&op).await;
+            }
+
             let gap = match self.pace.get() {
                 WritePace::Rest => Duration::MAX,
                 _ if failures > 0 => (FAILURE_GAP * failures).min(FAILURE_GAP_MAX),

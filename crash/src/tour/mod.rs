@@ -240,7 +240,12 @@ impl RecordingTourHost<'_> {
         }
 
         if !statuses.has_violation(spec) && self.stop_clients().await {
-            compare_replicas(self.session, self.initial_dumps.as_ref(), async || ()).await?;
+            let write = async || {
+                self.load
+                    .extra_write
+                    .set(spec.unused_key(self.load.acknowledged_writes.get()))
+            };
+            compare_replicas(self.session, self.initial_dumps.as_ref(), write).await?;
             statuses.sample_quiet_cluster(spec, &watch, replicas).await;
         }
         Ok(!statuses.has_violation(spec))

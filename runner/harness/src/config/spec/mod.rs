@@ -338,6 +338,13 @@ impl RunSpec {
         self.system.disk.with_volatile_disks(self.cluster.has_volatile_disks)
     }
 
+    /// Returns a register beyond the keys of the workload and of a walk, if the store takes one.
+    pub fn unused_key(&self, number: u64) -> Option<String> {
+        const FIRST: u64 = 900_000_000;
+        let has_registers = self.clients.workload.profile().supports_pile_ups;
+        (has_registers && !self.clients.limits.binds_keys).then(|| format!("k{}", FIRST + number))
+    }
+
     /// Returns the functions that the system's client supports for the workload, if it lists them.
     pub fn supported_functions(&self) -> Option<&BTreeSet<String>> {
         self.system.functions.get(self.clients.workload.name())

@@ -65,9 +65,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time before the final reads in which a store that allows stale reads must make acknowledged writes visible.
 const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 
-/// The number of a key beyond those of the workloads and of a walk.
-const UNUSED_KEYS_FROM: u64 = 900_000_000;
-
 /// A client of a run.
 type RunWorker<W> = Worker<<W as World>::Env, <W as World>::Client, Recorder>;
 
@@ -384,17 +381,15 @@ impl<'a, W: World> PhaseRunner<'a, W> {
 
     /// Writes a register that nothing else uses, if the store takes further keys.
     async fn write_unused_key(&self) {
-        let clients = &self.spec.clients;
         let leader = self.recorder.counts().leader.map(|(node, _)| node);
-        let has_registers = clients.workload.profile().supports_pile_ups && !clients.limits.binds_keys;
-        let Some(node) = leader.or(self.world.nodes().first().copied()).filter(|_| has_registers) else {
+        let node = leader.or(self.world.nodes().first().copied());
+        let Some((node, key)) = node.zip(self.spec.unused_key(self.recorder.invocation_count())) else {
             return;
         };
 
         // The clients of the final reads write nothing else.
-        let mut worker = self.new_worker(node, clients.count + self.spec.nodes_max());
+        let mut worker = self.new_worker(node, self.spec.clients.count + self.spec.nodes_max());
         worker.retire_process();
-        let key = format!("k{}", UNUSED_KEYS_FROM + self.recorder.invocation_count());
         let op = worker.generator.write(&key);
 
         // Without this write, the comparison only takes lag for a difference.
