@@ -403,7 +403,7 @@ fn planted_bug_produces_finding_and_report_files() {
     assert_eq!(code(&output), 1, "{said}\n{}", text(&output.stderr));
     let last: Vec<&str> = said.lines().rev().take(5).collect();
     let repeat = format!("repeat: {PROGRAM} rerun ");
-    let begins = ["FAIL  ", "bundle: ", &repeat, "report: "];
+    let begins = ["FAIL  ", "bundle: ", "shrink: ", &repeat, "report: "];
     for (line, begin) in last.iter().zip(begins) {
         assert!(line.starts_with(begin), "{said}");
     }

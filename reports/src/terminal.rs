@@ -1,7 +1,7 @@
 //! The closing lines of a run on a terminal.
 //!
 //! The verdict is always the last line, so `tail -1` finds it and it never scrolls off the screen. The lines before it
-//! that start with `report:`, `repeat:` and `bundle:` are stable too. Each is a single line, whatever text the system
+//! that start with `report:`, `repeat:`, `shrink:` and `bundle:` are stable too. Each is a single line, whatever text the system
 //! under test produced.
 
 use tribunal_history::finding::{Excerpt, Heading};
@@ -47,11 +47,16 @@ pub enum Verbosity {
 /// Returns the closing lines of a run with all its properties. `dir` is the run directory as the user would write it.
 /// Every line ends with a newline.
 pub fn last_lines(report: &Report, dir: &str) -> String {
-    closing_lines(report, dir, Verbosity::Verbose, &recorded_command(report, dir))
+    closing_lines(
+        report,
+        dir,
+        Verbosity::Verbose,
+        &[("repeat", &recorded_command(report, dir))],
+    )
 }
 
-/// Like [`last_lines`], with a choice of the verbosity and of the command that repeats the run.
-pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &str) -> String {
+/// Like [`last_lines`], with a choice of the verbosity and of the commands to run next, each with its label.
+pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, commands: &[(&str, &str)]) -> String {
     // The properties of an interrupted run say little, and there is nothing to repeat or to share.
     let verbosity = match (report.verdict.outcome, verbosity) {
         (RunOutcome::Interrupted, Verbosity::Normal) => Verbosity::Quiet,
@@ -114,7 +119,8 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
         if report.files.iter().any(|file| file == REPRODUCE) {
             lines.push(format!("without Tribunal: {directory}/{REPRODUCE}"));
         }
-        lines.extend([format!("repeat: {repeat}"), archive_command(dir)]);
+        lines.extend(commands.iter().map(|(label, command)| format!("{label}: {command}")));
+        lines.push(archive_command(dir));
     }
     lines.push(format!("{}  {summary}", verdict(report)));
     lines.iter().map(|line| printed(&visible(line)) + "\n").collect()

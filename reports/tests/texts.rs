@@ -35,7 +35,7 @@ fn interrupted_run_reports_only_interruption() {
     report.verdict.outcome = RunOutcome::Interrupted;
     report.verdict.headline = "no violation was found so far".to_owned();
     assert_eq!(
-        closing_lines(&report, "x", Verbosity::Normal, "tribunal rerun x"),
+        closing_lines(&report, "x", Verbosity::Normal, &[("repeat", "tribunal rerun x")]),
         "report: x/report.html\nINTERRUPTED  no violation was found so far\n"
     );
 }
@@ -49,7 +49,7 @@ fn failure_output_ends_with_finding_next_steps_and_verdict() {
         &report,
         "my runs/x-11",
         Verbosity::Normal,
-        "tribunal rerun 'my runs/x-11'",
+        &[("repeat", "tribunal rerun 'my runs/x-11'")],
     );
     let expected = "first line second line \\u{1b}[2J\n\n\
                     report: my runs/x-11/report.html\n\
@@ -69,7 +69,7 @@ fn the_verdict_is_last_at_every_verbosity() {
     ] {
         let verdict = format!("{}  ", tribunal_reports::verdict(&report));
         for verbosity in [Verbosity::Quiet, Verbosity::Normal, Verbosity::Verbose] {
-            let text = closing_lines(&report, "runs/x", verbosity, "again");
+            let text = closing_lines(&report, "runs/x", verbosity, &[("repeat", "again")]);
             assert!(
                 text.lines().last().is_some_and(|line| line.starts_with(&verdict)),
                 "{text}"
@@ -87,7 +87,7 @@ fn passing_output_fits_one_screen_despite_many_properties() {
     report.properties = vec![property.clone(); 40];
     property.verdict = Outcome::Vacuous;
     report.properties.extend(vec![property; 40]);
-    let text = closing_lines(&report, "runs/x", Verbosity::Normal, "again");
+    let text = closing_lines(&report, "runs/x", Verbosity::Normal, &[("repeat", "again")]);
     // Wrapped lines are indented by 16 of the 80 columns.
     let rows: usize = text.lines().map(|line| line.chars().count().div_ceil(64).max(1)).sum();
     assert!(
@@ -95,7 +95,7 @@ fn passing_output_fits_one_screen_despite_many_properties() {
         "{text}"
     );
     assert!(
-        closing_lines(&report, "runs/x", Verbosity::Verbose, "again")
+        closing_lines(&report, "runs/x", Verbosity::Verbose, &[("repeat", "again")])
             .lines()
             .count()
             > 80
@@ -109,7 +109,7 @@ fn finding_message_is_printed_once() {
     report.properties[0].detail = sentence.clone();
     for headline in [sentence.clone(), "stale read".to_owned()] {
         report.verdict.headline = headline;
-        let text = closing_lines(&report, "runs/x", Verbosity::Normal, "again");
+        let text = closing_lines(&report, "runs/x", Verbosity::Normal, &[("repeat", "again")]);
         assert_eq!(text.matches(&sentence).count(), 1, "{text}");
     }
 }

@@ -31,9 +31,9 @@ printed() {
   sed -n "s/^ *$1: //p" "$scratch/out" | head -n 1 | grep . || echo "echo no line has the label $1; exit 99"
 }
 
-# shrink_and_save FLAG…: shrinks the newest failure, repeats its bundle in an empty directory, and saves it.
+# shrink_and_save FLAG…: shrinks the last failure, or as $shrink says, repeats its bundle in an empty directory, and saves it.
 shrink_and_save() {
-  expect 0 "$tribunal" shrink --trust "$@"
+  expect 0 bash -c "${shrink:-$(printed shrink)} $*"
   cp "$scratch/out" "$scratch/shrunk"
   local repeat save bundle elsewhere
   repeat=$(printed repeat) save=$(printed save) bundle=$(printed bundle)

@@ -104,8 +104,18 @@ pub(crate) fn print_report(report: &Report, dir: &Path, json: bool) {
         return output::print_json_record(report);
     }
     let repeat = rerun::repeat_command(dir, report);
+    let shrink = rerun::shrink_command(dir, report);
+    let commands = [("repeat", Some(repeat.as_str())), ("shrink", shrink.as_deref())];
+    let commands = commands
+        .into_iter()
+        .filter_map(|(label, command)| Some((label, command?)));
     let dir = dir.display().to_string();
-    terminal::print_closing_lines(&closing_lines(report, &dir, output::verbosity(), &repeat));
+    terminal::print_closing_lines(&closing_lines(
+        report,
+        &dir,
+        output::verbosity(),
+        &commands.collect_vec(),
+    ));
 }
 
 /// Returns the run or campaign that finished last.

@@ -450,14 +450,27 @@ fn first_cluster_crash_state(dir: &Path) -> Option<PathBuf> {
 
 /// Returns the command that repeats the run in `dir`, for the closing lines.
 pub(crate) fn repeat_command(dir: &Path, report: &Report) -> String {
-    let command = format!("{} rerun {}", program(), shell_word(&dir.display().to_string()));
     match (RerunCommand::load(dir, dir, Some(report)), report.commands.first()) {
-        (Ok(recipe), _) if !recipe.untrusted.is_empty() || first_cluster_crash_state(dir).is_some() => {
-            command + " --trust"
-        }
         (Err(_), Some(recorded)) => recorded.clone(),
-        _ => command,
+        (recipe, _) => command_on_run("rerun", dir, recipe.ok().as_ref()),
     }
+}
+
+/// Returns the command that makes the violation of a test smaller, and then says how to save it.
+pub(crate) fn shrink_command(dir: &Path, report: &Report) -> Option<String> {
+    let recipe = RerunCommand::load(dir, dir, Some(report)).ok()?;
+    let is_test = dir.join("run.json").exists() && !matches!(recipe.kind, RunKind::Maelstrom) || is_quorum_test(dir);
+    (is_test && report.verdict.outcome == RunOutcome::Violation).then(|| command_on_run("shrink", dir, Some(&recipe)))
+}
+
+fn command_on_run(subcommand: &str, dir: &Path, recipe: Option<&RerunCommand>) -> String {
+    let needs_trust = recipe.is_some_and(|one| !one.untrusted.is_empty() || first_cluster_crash_state(dir).is_some());
+    let trust = if needs_trust { " --trust" } else { "" };
+    format!(
+        "{} {subcommand} {}{trust}",
+        program(),
+        shell_word(&dir.display().to_string())
+    )
 }
 
 /// Returns the words from the first of these commands on. What comes before is the program and its global flags.
