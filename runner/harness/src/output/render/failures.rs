@@ -70,6 +70,11 @@ impl TestResults {
         let is_violation = |one: &&TestFailure| matches!(one.class, PropertyClass::Safety | PropertyClass::Liveness);
         let own = failures.iter().filter(is_violation).filter(|one| one.after.is_none());
 
+        // A property without a finding of its own, such as the count of lost writes, only sums up the others.
+        let has_anomaly = failures.iter().any(|one| one.id.anomaly().is_some());
+        let is_sum = |one: &TestFailure| has_anomaly && one.class == PropertyClass::Safety && !one.id.is_crash();
+        let own = own.filter(|one| !is_sum(one) || self.finding_of(one).is_some());
+
         // One outage violates several properties.
         own.sorted_by_key(|one| (self.faults_needed(one), self.finding_of(one)))
             .unique_by(|one| (one.class == PropertyClass::Safety).then(|| one.id.to_string()))
