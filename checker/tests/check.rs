@@ -203,6 +203,19 @@ fn finding_names_unwritten_value_that_cas_expected() {
 }
 
 #[test]
+fn finding_names_the_key_that_an_unwritten_value_belongs_to() {
+    let mut history = History::default();
+    let write = Value::map([("key", "k5".into()), ("value", 7.into())]);
+    history.invoke(0, "write", write).ok(0, Value::Null);
+    history
+        .invoke(1, "read", Value::map([("key", "k2".into())]))
+        .ok(1, 7.into());
+    let verdict = check("cas-register", &history.events, &Options::default()).expect("operations of a register");
+    let sentence = verdict.findings[0].sentence.as_str();
+    assert!(sentence.contains("sent it to k5"), "{sentence}");
+}
+
+#[test]
 fn reports_failed_write_that_took_effect() {
     let mut history = History::default();
     history

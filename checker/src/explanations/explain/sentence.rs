@@ -186,8 +186,29 @@ fn describe_unwritten_value(case: &ErasedCase<'_>, value: &Value, later: Option<
             format_with_type(&twin),
             format_with_type(value)
         ),
-        None => text!("no client ever tried to write {value}"),
+        None => match write_to_other_key(case, value) {
+            Some((write, key)) => text!(
+                "no client tried to write {value} to that key; {} sent it to {} at {}",
+                describe_client(write),
+                Text::data(key.as_text().map_or_else(|| key.to_string(), str::to_owned)),
+                moment(write.invoked_ns)
+            ),
+            None => text!("no client ever tried to write {value}"),
+        },
     }
+}
+
+/// Returns the first operation that writes this value to another key, with that key. A store may have mixed up two replies.
+fn write_to_other_key<'a>(case: &ErasedCase<'a>, value: &Value) -> Option<(&'a Operation, &'a Value)> {
+    let own = case
+        .recorded_operation(case.partition.entries.first()?)
+        .input
+        .get("key")?;
+    let mut writes = case
+        .operations
+        .iter()
+        .filter(|one| one.input.get("value") == Some(value));
+    writes.find_map(|write| Some((write, write.input.get("key").filter(|key| *key != own)?)))
 }
 
 /// Describes the elements that a read lacks, and when they had been acknowledged.
