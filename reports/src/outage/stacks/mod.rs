@@ -131,7 +131,18 @@ impl IdleStacks {
             let threads = group.counts.values().max().copied();
             (group.suspicion, is_elsewhere, threads, Reverse(stack.frames.len()))
         });
-        let sorted = sorted.collect_vec();
+
+        // Each half of a deadlock must be shown, however many callers reach the other one.
+        let mut callers = BTreeMap::<_, usize>::new();
+        let ranked = sorted.map(|(stack, group)| {
+            let count = callers.entry((group.suspicion, stack.frames.first())).or_default();
+            *count += 1;
+            ((group.suspicion, *count), (stack, group))
+        });
+        let sorted = ranked
+            .sorted_by_key(|(rank, _)| *rank)
+            .map(|(_, one)| one)
+            .collect_vec();
         let kinds = sorted.chunk_by(|(_, one), (_, next)| one.suspicion == next.suspicion);
         let shown = Vec::from_iter(kinds.flat_map(|kind| kind.iter().take(kind[0].1.suspicion.groups_max())));
 
@@ -361,6 +372,15 @@ mod tests {
             ]
         );
         assert!(differences(&idle, &idle, &idle, false)[0].starts_with("None"));
+    }
+
+    #[test]
+    fn many_callers_of_one_function_hide_no_other_function() {
+        let waits = |id, functions: &[&str]| goroutine(id, "sync.(*Mutex).Lock", functions);
+        let callers = (1..9).map(|id| waits(id, &["wake", &format!("caller{id}")]));
+        let dump = String::from_iter(callers) + &waits(9, &["drop"]);
+        let lines = differences("", &dump, &dump, false);
+        assert!(lines.iter().any(|line| line.contains("main.drop")), "{lines:?}");
     }
 
     #[test]
