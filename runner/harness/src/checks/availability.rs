@@ -376,13 +376,7 @@ impl AvailabilityCheck<'_> {
                 .copied()
                 .partition(|node| fault.nodes.contains(node));
 
-            let is_late =
-                |write: &Range<u64>| write.start >= span_ns.start + nanos(self.limit) && write.end <= span_ns.end;
-            let has_failed = |node: &NodeId| outage.failed_writes.get(node).into_iter().flatten().any(is_late);
-            let were_tried = match clients.follow_leader {
-                true => clients.serving.iter().any(has_failed),
-                false => connected.iter().all(has_failed),
-            };
+            let were_tried = self.were_tried(outage, &span_ns, &connected, clients);
             let is_minority = cut_off.len() == fault.nodes.len() && cut_off.len() < connected.len();
             (is_alone && is_minority && were_tried).then_some(FollowerProbeResult::FailedUnderFault {
                 cut_off,
@@ -391,6 +385,64 @@ impl AvailabilityCheck<'_> {
             })
         });
         missed.collect()
+    }
+
+    /// Returns the first outage that outlasts the limit while no fault is active and every node is ready. A later fault may
+    /// end it by chance, as a restart ends a deadlock.
+    ///
+    /// It counts only after faults that leave nothing behind. A full disk, damaged files or a member change may need more.
+    pub(crate) fn outage_without_fault(
+        &self,
+        writes: &WriteTimeline,
+        clients: FailoverClients<'_>,
+    ) -> Option<Range<u64>> {
+        let leaves_nothing =
+            |fault: &FaultSummary| ["kill", "pause", "partition", "link"].contains(&fault.kind.group());
+        let lasting = self.faults.iter().filter(|fault| !leaves_nothing(fault));
+        let exits = self.events.iter().filter_map(|event| match event {
+            Event::Node(event) if event.state == NodeState::Exited => Some(event.time_ns),
+            _ => None,
+        });
+        let end_ns = lasting
+            .map(|fault| fault.start_ns)
+            .chain(exits)
+            .min()
+            .unwrap_or(u64::MAX);
+
+        let disturbed = self.faults.iter().map(fault_span_ns).chain(self.downtimes());
+        let mut calm = Vec::new();
+        let mut since_ns = 0;
+        for span_ns in disturbed
+            .chain(std::iter::once(end_ns..u64::MAX))
+            .sorted_by_key(|span| span.start)
+        {
+            calm.extend((since_ns < span_ns.start).then_some(since_ns..span_ns.start));
+            since_ns = since_ns.max(span_ns.end);
+        }
+
+        let outages = writes.outages.iter().cartesian_product(&calm);
+        let mut outages = outages.map(|(outage, calm_ns)| (outage, overlap(&outage.span_ns, calm_ns)));
+        let (_, span_ns) =
+            outages.find(|(outage, span_ns)| self.were_tried(outage, span_ns, clients.serving, clients))?;
+        Some(span_ns)
+    }
+
+    /// Returns true if writes that were sent after the limit have failed within a span, on all `nodes` that could serve.
+    fn were_tried(
+        &self,
+        outage: &Outage,
+        span_ns: &Range<u64>,
+        nodes: &[NodeId],
+        clients: FailoverClients<'_>,
+    ) -> bool {
+        let is_late = |write: &Range<u64>| {
+            write.start >= span_ns.start.saturating_add(nanos(self.limit)) && write.end <= span_ns.end
+        };
+        let has_failed = |node: &NodeId| outage.failed_writes.get(node).into_iter().flatten().any(is_late);
+        match clients.follow_leader {
+            true => clients.serving.iter().any(has_failed),
+            false => !nodes.is_empty() && nodes.iter().all(has_failed),
+        }
     }
 
     /// Returns the time in which a fault is proved to have stopped its nodes, or cut them off in both directions.
@@ -619,6 +671,26 @@ mod tests {
         follow_leader: true,
         have_recovered: true,
     };
+
+    #[test]
+    fn outage_counts_while_no_fault_is_active() {
+        let seconds = |outage, pauses: &[_]| {
+            let events = history(outage, pauses);
+            let check = AvailabilityCheck {
+                limit: Duration::from_secs(4),
+                members: 3,
+                events: &events,
+                faults: &tribunal_reports::fault_summaries(&events, 30 * SECOND),
+                load: &MachineLoad::default(),
+            };
+            let writes = ClientActivity::from_events(&events, &FunctionRoles::default()).outages;
+            let span_ns = check.outage_without_fault(&writes, ROUTED)?;
+            Some(span_ns.start / SECOND..span_ns.end / SECOND)
+        };
+        assert_eq!(seconds(3..15, &[(2..5, 1), (12..14, 3)]), Some(5..12));
+        assert_eq!(seconds(3..15, &[(2..9, 1), (12..14, 3)]), None);
+        assert_eq!(seconds(3..6, &[]), None);
+    }
 
     #[test]
     fn failover_is_missed_under_one_long_fault_on_a_minority() {

@@ -33,6 +33,8 @@ pub(crate) struct Recovery<'a> {
     /// The nodes that served a request in the liveness phase.
     pub served: &'a [NodeId],
     pub unreadable_keys: Option<&'a BTreeMap<NodeId, BTreeSet<String>>>,
+    /// A time before the end of the faults in which the healthy cluster did not serve.
+    pub earlier_outage_ns: Option<&'a Range<u64>>,
     pub events: &'a [Event],
     pub load: &'a MachineLoad,
 }
@@ -48,9 +50,9 @@ impl Recovery<'_> {
             load,
             ..
         } = self;
-        if let Some(waited) = seen.restarted_after.clone().filter(|_| !seen.has_unrecovered_node()) {
+        if let Some(waited) = self.earlier_outage_ns.cloned().filter(|_| !seen.has_unrecovered_node()) {
             let violation = Assessment::violated(text!(
-                "the connected nodes acknowledged no write from {} until their restart at {}",
+                "the nodes acknowledged no write from {} until {}, although no fault was active",
                 moment(waited.start),
                 moment(waited.end)
             ));
@@ -387,6 +389,7 @@ mod tests {
             Event::Phase(PhaseEvent { seq, time_ns, phase })
         });
         let recovery = Recovery {
+            earlier_outage_ns: None,
             bound: Duration::from_secs(10),
             seen: &seen,
             served: &[],

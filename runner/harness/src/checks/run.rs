@@ -1,10 +1,13 @@
 //! The properties that need the phases and the fault schedule of a live run.
 
+use std::ops::Range;
+use std::time::Duration;
+
 use itertools::Itertools as _;
 use tribunal_checker::Consistency;
 use tribunal_history::report::{FaultSummary, LeaderSpan};
 use tribunal_history::text::plural;
-use tribunal_history::{FaultKind, Outcome, Phase, Schedule};
+use tribunal_history::{Event, FaultKind, Outcome, Phase, Schedule};
 use tribunal_nemesis::Coverage;
 
 use super::availability::{AvailabilityCheck, FailoverClients};
@@ -160,6 +163,31 @@ impl<'a> LiveRun<'a> {
         ))
     }
 
+    fn availability_check(&self, limit: Duration) -> AvailabilityCheck<'_> {
+        AvailabilityCheck {
+            limit,
+            members: self.run.spec.members_min().into(),
+            events: self.checked.events,
+            faults: self.faults,
+            load: self.run.load,
+        }
+    }
+
+    /// Returns a time before the end of the faults in which the cluster was healthy, and did not serve.
+    pub(super) fn earlier_outage(&self) -> Option<Range<u64>> {
+        let FinishedRun { spec, seen, .. } = self.run;
+
+        // Someone else may have disturbed servers that Tribunal has not started.
+        let owns_nodes = self.checked.events.iter().any(|event| matches!(event, Event::Node(_)));
+        let applies = owns_nodes && !spec.kind.is_simulated() && seen.harness_errors.is_empty();
+        seen.restarted_after.clone().or_else(|| {
+            // Under load, a store must also work off the requests that came during the fault.
+            let check = applies.then(|| self.availability_check(spec.checks.liveness_bound * 2))?;
+            let outages = self.checked.activity.outages.until(seen.clients_stopped);
+            check.outage_without_fault(&outages, self.run.failover_clients())
+        })
+    }
+
     /// Adds the properties that the cluster served while some of its nodes were faulty.
     pub(super) fn add_availability(&self, properties: &mut Vec<Assessed>) {
         let Self { checked, faults, .. } = *self;
@@ -172,28 +200,15 @@ impl<'a> LiveRun<'a> {
         }
 
         let outages = &checked.activity.outages.until(self.run.seen.clients_stopped);
-        let availability_check = |limit| AvailabilityCheck {
-            limit,
-            members: spec.members_min().into(),
-            events,
-            faults,
-            load,
-        };
+        let availability_check = |limit| self.availability_check(limit);
 
         let bypassed = &checked.activity.bypassed;
         let bypassed =
             (spec.system.has_configured_client() && !bypassed.is_empty()).then(|| FollowerProbeResult::Bypassed {
                 nodes: bypassed.iter().copied().collect(),
             });
-        let clients = FailoverClients {
-            serving: &seen.members,
-            // These clients ask no follower, so a failing `leader` could keep them from a majority that serves.
-            follow_leader: spec.system.routes_to_leader()
-                && !spec.system.declares(|file| file.client.has_stale_followers),
-            have_recovered: !seen.has_unrecovered_node(),
-        };
         let missed = match self.run.requires_failover_under_faults() {
-            true => availability_check(spec.failover_bound()).missed_failovers(outages, clients),
+            true => availability_check(spec.failover_bound()).missed_failovers(outages, self.run.failover_clients()),
             false => Vec::new(),
         };
 
@@ -224,7 +239,17 @@ impl<'a> LiveRun<'a> {
     }
 }
 
-impl FinishedRun<'_> {
+impl<'a> FinishedRun<'a> {
+    fn failover_clients(self) -> FailoverClients<'a> {
+        let system = &self.spec.system;
+        FailoverClients {
+            serving: &self.seen.members,
+            // These clients ask no follower, so a failing `leader` could keep them from a majority that serves.
+            follow_leader: system.routes_to_leader() && !system.declares(|file| file.client.has_stale_followers),
+            have_recovered: !self.seen.has_unrecovered_node(),
+        }
+    }
+
     /// `--max-outage` has a property of its own, and a crash explains an outage better.
     fn requires_failover_under_faults(self) -> bool {
         let Self { spec, seen, .. } = self;

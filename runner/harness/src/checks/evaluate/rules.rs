@@ -7,7 +7,7 @@ use tribunal_history::{AnomalyClass, Event, Finding, Outcome, Phase, PropertyCla
 use super::{Evaluation, NodeStates, Observed, ObservedTest, RecoveryProbe};
 use crate::checks::agreement::Difference;
 use crate::checks::liveness::{Recovery, STALL_MAX};
-use crate::checks::run::FinishedRun;
+use crate::checks::run::{FinishedRun, LiveRun};
 use crate::checks::{exercised, observations, quorum, retries, status};
 use crate::config::CheckResult;
 use crate::config::check::with_distinct_ids;
@@ -241,7 +241,9 @@ fn recovery(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
     // The client, and not the store, may be unable to read a key whose responses match no rule.
     let is_understood = !activity.responses.counts.has_unusable_final_read();
     let live = test.live_run.ok().filter(|_| is_understood);
+    let earlier_outage_ns = test.live_run.ok().and_then(LiveRun::earlier_outage);
     let recovery = Recovery {
+        earlier_outage_ns: earlier_outage_ns.as_ref(),
         bound: spec.checks.liveness_bound,
         seen: test.nodes?.seen,
         served: &served,
