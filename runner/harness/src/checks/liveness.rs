@@ -52,11 +52,22 @@ impl Recovery<'_> {
         } = self;
         if let Some(waited) = self.earlier_outage_ns.cloned().filter(|_| !seen.has_unrecovered_node()) {
             let violation = Assessment::violated(text!(
-                "the nodes acknowledged no write from {} until {}, although no fault was active",
+                "the nodes acknowledged no new write from {} until {}, although no fault was active",
                 moment(waited.start),
                 moment(waited.end)
             ));
-            let property = BuiltInProperty::Recovery.property(violation.with_causes([Cause::named("not-serving")]));
+            let mut property = BuiltInProperty::Recovery.property(violation.with_causes([Cause::named("not-serving")]));
+
+            // The clients kept sending, so a store that is only slow may never get to a request before its timeout.
+            if let Some(leader) = seen
+                .statuses
+                .advancing_leader(&(waited.start.midpoint(waited.end)..waited.end))
+            {
+                let reason = format!(
+                    ", but {leader} kept committing, and may have had a backlog; lower --rate, or raise --op-timeout"
+                );
+                property.make_undecided(reason);
+            }
             return inconclusive_if_machine_slow(property, waited, bound, seen, events, load);
         }
 
@@ -242,7 +253,7 @@ pub(crate) fn follower_liveness_property(
                 false => text!("{} cut off or down", Text::listed(cut_off)),
             };
             Assessment::violated(text!(
-                "with {situation}, {} did not acknowledge a write within {:.0} s, from {} on",
+                "with {situation}, {} did not acknowledge a new write within {:.0} s, from {} on",
                 Text::listed(connected),
                 bound.as_secs_f64(),
                 moment(span_ns.start)

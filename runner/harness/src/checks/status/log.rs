@@ -3,6 +3,7 @@
 //! Each sample is compared with the earlier ones when it arrives, so thinning out the log later hides no conflict.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use itertools::Itertools as _;
 use tribunal_history::NodeId;
@@ -87,6 +88,22 @@ impl StatusLog {
 
     pub(super) fn record(&self, node: NodeId) -> Option<&NodeRecord> {
         self.nodes.get(&node)
+    }
+
+    /// Returns a leader whose index has advanced several times within one term in this period. Elections alone do not do that.
+    pub(crate) fn advancing_leader(&self, span_ns: &Range<u64>) -> Option<NodeId> {
+        let samples = self
+            .changes
+            .iter()
+            .filter(|one| span_ns.contains(&one.time_ns) && one.status.leads(one.node));
+        let states = samples
+            .map(|one| (one.node, one.status.term, one.status.progress()))
+            .unique();
+        let counts = states.counts_by(|(node, term, _)| (node, term));
+        let mut nodes = self.changes.iter().map(|one| (one.node, one.status.term));
+        nodes
+            .find(|term| counts.get(term).is_some_and(|count| *count > 2))
+            .map(|(node, _)| node)
     }
 
     /// Returns true if any node has reported this field.

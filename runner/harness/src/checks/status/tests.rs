@@ -218,3 +218,15 @@ fn each_follower_has_to_catch_up() {
     );
     BuiltInProperty::FollowersCatchUp.assert_expected_outcomes(properties);
 }
+
+#[test]
+fn leader_advances_only_if_it_commits_within_one_term() {
+    let advances = |terms: [u64; 3]| {
+        let mut log = StatusLog::default();
+        for (index, term) in (1..).zip(terms) {
+            log.add(sample(index, 1, &format!("leader {term} {index} -")));
+        }
+        log.advancing_leader(&(0..10))
+    };
+    assert_eq!([[2, 2, 2], [2, 3, 4]].map(advances), [Some(NodeId(1)), None]);
+}
