@@ -235,16 +235,25 @@ impl<'a> FailedRun<'a> {
             &Vec::from_iter(recurring.iter().map(|(line, _)| line.clone())),
         );
 
-        // A failover can be missed under any of several faults, and its ID must not depend on their errors.
-        let (logged, returned) = match property {
-            FOLLOWERS => (
-                self.recurring_lines(healthy_until_ns, &after_faults_ns),
-                self.most_common_error(&after_faults_ns, &BTreeSet::new()),
-            ),
-            _ => (recurring, self.most_common_error(&outage_ns, &nodes)),
-        };
-        let logged = logged.into_iter().next().map(|(_, text)| text);
-        let returned = returned.map(|(_, text)| text);
+        let first_line = |lines: Vec<(String, String)>| lines.into_iter().next().map(|(_, text)| text);
+        let mut logged = first_line(recurring);
+        let mut returned = self.most_common_error(&outage_ns, &nodes).map(|(_, text)| text);
+
+        // A failover can be missed under any of several faults. Its ID has only an error that also outlasts them.
+        if property == FOLLOWERS {
+            let is_same =
+                |own: &String, later: Option<String>| later.is_some_and(|later| log::kind(&later) == log::kind(own));
+            logged = logged.filter(|own| {
+                is_same(
+                    own,
+                    first_line(self.recurring_lines(healthy_until_ns, &after_faults_ns)),
+                )
+            });
+            let later = self
+                .most_common_error(&after_faults_ns, &BTreeSet::new())
+                .map(|(_, text)| text);
+            returned = returned.filter(|own| is_same(own, later));
+        }
         let error = (logged.filter(|text| is_cause(text))).or(returned.filter(|text| !is_routine(without_code(text))));
         (finding, error.map(|text| without_code(&text).to_owned()))
     }
