@@ -74,7 +74,8 @@ pub(crate) fn with_manifest(report: &Report, manifest: Option<&Manifest>, system
         blocks.extend(list.map(|list| Section::new(&list.title, fenced("text", &printed(&list.detail))).open()));
         blocks.extend(manifest.map(|manifest| format_versions_and_settings(report, manifest)));
         blocks.push(format_commands(command.cloned().as_slice()));
-        blocks.extend(system.map(TestedSystem::to_markdown));
+        let flag = manifest.and_then(|manifest| manifest.config.get("system"));
+        blocks.extend(system.map(|system| system.to_markdown(flag.map_or("", String::as_str))));
         blocks.extend(format_findings(&report.findings));
         blocks.extend(tables.iter().rev().map(Section::folded));
     } else {

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use tribunal_history::Record;
 
-use crate::text::markdown;
+use crate::text::{fenced, markdown, shell_word};
 
 /// The system of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -17,6 +17,9 @@ pub struct TestedSystem {
     pub files: Vec<NamedFile>,
     /// The commits of the repositories that those files are in.
     pub commits: Vec<Commit>,
+    /// True if the copies are not enough to run it, because its program is built or was left out.
+    #[serde(default)]
+    pub needs_sources: bool,
     /// The environment variables that a repetition needs for its secret options.
     pub variables: BTreeSet<String>,
     /// The same for a repetition with the copies, which also lack the defaults of those options.
@@ -70,12 +73,39 @@ impl TestedSystem {
         Self::load_within(dir, Self::FILE).ok()
     }
 
+    /// Returns the command that repeats the run in the directory `run` from a checkout, if the copies are not enough.
+    /// `system` is the recorded value of that flag, with its options.
+    pub fn command_in_checkout(&self, run: &str, system: &str) -> Option<String> {
+        let (folder, name) = self
+            .copies
+            .get("system")
+            .filter(|_| self.needs_sources)?
+            .rsplit_once('/')?;
+        let options = system.split_once(name).map_or("", |(_, options)| options);
+        let [folder, system] =
+            [format!("{folder}/."), format!("{name}{options}")].map(|word| shell_word(&word).to_string());
+        Some(format!(
+            "cp -Rn {run}/{folder} .; tribunal rerun {run} --trust --system {system}"
+        ))
+    }
+
     /// Returns the part of a summary that says how to repeat the run from its bundle.
-    pub(crate) fn to_markdown(&self) -> String {
-        let mut text =
-            "### Repeat it on another machine\n\nUnpack the bundle, and run this in the directory of this file:\n\n\
-                        ```sh\ntribunal rerun . --trust\n```\n\n"
-                .to_owned();
+    pub(crate) fn to_markdown(&self, system: &str) -> String {
+        let (place, command) = match self.command_in_checkout("\"$RUN\"", system) {
+            Some(command) => (
+                "and set `RUN` to the directory of this file. The store must be built, so check out its commit, and run this \
+                 where the system file belongs",
+                command,
+            ),
+            None => (
+                "and run this in the directory of this file",
+                "tribunal rerun . --trust".to_owned(),
+            ),
+        };
+        let mut text = format!(
+            "### Repeat it on another machine\n\nUnpack the bundle, {place}:\n\n{}\n",
+            fenced("sh", &command)
+        );
         let copies = self.copies.values().map(|path| format!("System file: {path}"));
         let commits = self.commits.iter().map(|commit| {
             let changes = if commit.has_changes {
@@ -115,4 +145,28 @@ impl NamedFile {
 pub fn needs_line(dir: &Path) -> Option<String> {
     let names = Vec::from_iter(TestedSystem::of_run(dir)?.variables);
     (!names.is_empty()).then(|| format!("needs: {} in the environment", names.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compiled_store_is_repeated_from_a_checkout_with_its_options() {
+        let mut tested = TestedSystem::default();
+        tested
+            .copies
+            .insert("system".to_owned(), "_system/my kv/store.toml".to_owned());
+        assert!(
+            tested
+                .to_markdown("kv/store.toml")
+                .contains("\ntribunal rerun . --trust\n")
+        );
+
+        tested.needs_sources = true;
+        assert_eq!(
+            tested.command_in_checkout("run", "my kv/store.toml:sync=no").unwrap(),
+            "cp -Rn run/'_system/my kv/.' .; tribunal rerun run --trust --system store.toml:sync=no"
+        );
+    }
 }

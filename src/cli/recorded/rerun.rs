@@ -200,6 +200,19 @@ impl RerunCommand {
             for difference in differing.filter_map(NamedFile::describe_difference) {
                 say!("warning: {difference}");
             }
+            let run = start.join(dir);
+            let run = shell_word(&run.canonicalize().unwrap_or(run).display().to_string()).to_string();
+            let recorded = Manifest::load_within(&start.join(dir), "run.json").map(|manifest| manifest.config);
+            let system = recorded
+                .ok()
+                .and_then(|mut flags| flags.remove("system"))
+                .unwrap_or_default();
+            if let Some(command) = tested.command_in_checkout(&run, &system).filter(|_| flag == "system") {
+                say!(
+                    "warning: the bundle lacks the store's sources; if the store does not start, check out its commit"
+                );
+                say!("then, where the system file belongs, run: {command}");
+            }
             Some(copy)
         });
     }

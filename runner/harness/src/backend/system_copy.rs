@@ -113,6 +113,8 @@ fn copy_systems(systems: &[(&str, &SystemFile)], dir: &Path) -> io::Result<Teste
         .filter_map(|part| part.absolute.parent());
     tested.commits = directories.unique().filter_map(commit_of).collect();
     tested.commits.dedup();
+    let is_left_out = |part: &Part| matches!(part.described.state, FileState::Binary | FileState::TooLarge);
+    tested.needs_sources = systems.iter().any(|(_, file)| file.build.is_some()) || parts.iter().any(is_left_out);
     tested.files = parts.into_iter().map(|part| part.described).collect();
     Ok(tested)
 }
