@@ -504,7 +504,7 @@ testAtBothWidths(
     await unfoldFindings(page);
     const texts = await page.locator("p.context, .f-story li, .f-leader-step").allTextContents();
     const patterns = [
-      /(?<time>[\d.]+) s(?:, |.*?)(?<node>n\d) became leader in term (?<term>\d+)/g,
+      /(?<time>[\d.]+) s(?:, |.*?)(?<node>n\d) was seen to lead in term (?<term>\d+)/g,
       /(?<node>n\d) \(term (?<term>\d+)\) (?:at|since) (?<time>[\d.]+) s/g,
     ];
     const claims = texts.flatMap((text) => patterns.flatMap((pattern) => [...text.matchAll(pattern)]));
@@ -569,7 +569,7 @@ testAtBothWidths(
         times.toSorted((one, other) => one - other),
         text,
       );
-      assert.doesNotMatch(text, /^So (n\d) is the first leader.*\1 became leader/ms);
+      assert.doesNotMatch(text, /^So (n\d) is the first leader.*\1 was seen to lead/ms);
     }
 
     const dir = dirname(await demo);

@@ -255,7 +255,7 @@ impl<'a> ClusterCourse<'a> {
             // A leader that regains its quorum was not elected again.
             let (kind, verb) = match has_led_term {
                 true => (StepKind::Status, "led again"),
-                false => (StepKind::Leader, "became leader"),
+                false => (StepKind::Leader, "was seen to lead"),
             };
             self.steps
                 .push(step(kind, format!("{node} {verb}{}{indexes}", in_term(now))));
@@ -308,7 +308,7 @@ impl<'a> ClusterCourse<'a> {
                     self.unsampled_leads.push((node, span.start_ns..claim.time_ns));
                     claim.text
                 }
-                None => format!("{node} became leader"),
+                None => format!("{node} was seen to lead"),
             };
             self.steps.push(Step::on(node, span.start_ns, StepKind::Leader, text));
         }

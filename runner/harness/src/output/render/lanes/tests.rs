@@ -120,14 +120,14 @@ fn violations_from_one_move_are_one_finding_with_their_story() {
             "What happened",
             "The operation write a was sent to n1 (leader) at 1.500 s, and succeeded at 1.505 s.",
             "While it was in progress, it could reach only n1 and n3: n2 was out of reach.",
-            "At 2.500 s, n2 became leader, connected to n3.",
+            "At 2.500 s, n2 was seen to lead, connected to n3.",
             "The operation read a was sent to n2 (leader) at 3.000 s, and succeeded at 3.005 s.",
             "So n2 is the first leader that was seen to lack the write, which had not reached it by the response.",
             "Requests from the same move show the same on b.",
             "",
             "The steps before the violation",
             "2.000 s  n2 and n3 connected, n1 cut off",
-            "2.500 s  n2 became leader",
+            "2.500 s  n2 was seen to lead",
         ]
     );
 }
@@ -152,7 +152,7 @@ fn divergence_after_the_write_is_part_of_its_story() {
     let steps = &rendered.lanes[0].as_ref().expect("lanes").steps;
     let election = steps
         .iter()
-        .find(|step| step.text.starts_with("n2 became leader in term 2"));
+        .find(|step| step.text.starts_with("n2 was seen to lead in term 2"));
     let leaders = election
         .expect("a step")
         .nodes
@@ -169,7 +169,7 @@ fn election_has_the_time_of_the_history_whenever_its_status_was_sampled() {
 
         let rendered = lost_writes(&statuses);
         let steps = &rendered.lanes[0].as_ref().expect("lanes").steps;
-        let elections = steps.iter().filter(|step| step.text.starts_with("n2 became leader"));
+        let elections = steps.iter().filter(|step| step.text.starts_with("n2 was seen to lead"));
         let elections = elections.map(|step| (step.time_ns, step.nodes[1].status.term));
         assert_eq!(elections.collect_vec(), [(2_500 * MS, Some(2))]);
         assert_eq!(rendered.report.leaders[1].start_ns, 2_500 * MS);
@@ -184,7 +184,7 @@ fn response_and_conclusion_follow_an_election_during_the_request() {
         context.trim().lines().skip(3).take(4).collect_vec(),
         [
             "The operation read a was sent to n2 at 3.000 s.",
-            "At 3.002 s, n2 became leader, connected to n3.",
+            "At 3.002 s, n2 was seen to lead, connected to n3.",
             "At 3.005 s, read a succeeded.",
             "So n2 is the first leader that was seen to lack the write, which had not reached it by the response.",
         ]
