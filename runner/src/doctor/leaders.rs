@@ -87,6 +87,12 @@ pub(super) fn describe_statuses(
         ("`applied`", has(|status| status.applied.is_some())),
         ("`digest`", has(|status| status.digest.is_some())),
     ];
+
+    // A store that has applied nothing yet has no digest to show.
+    let is_empty = statuses
+        .iter()
+        .all(|(_, status)| status.applied == Some(0) && status.digest.is_none());
+    let fields = &fields[..fields.len() - usize::from(is_empty)];
     let named = |wanted: bool| listed(fields.iter().filter(|(_, has)| *has == wanted).map(|(name, _)| name));
     let description = match fields.iter().all(|(_, has)| *has) {
         true => format!("`status` has {}", named(true)),
@@ -94,7 +100,8 @@ pub(super) fn describe_statuses(
     };
     let exception = without_digest
         .filter(|_| has(|status| status.digest.is_some()))
-        .map(|(node, _)| format!(", but {node} has no `digest` yet"));
+        .map(|(node, _)| format!(", but {node} has no `digest` yet"))
+        .or(is_empty.then(|| "; a `digest` can show only after the first write".to_owned()));
     Ok((description + &exception.unwrap_or_default(), leader.is_some()))
 }
 
@@ -102,6 +109,16 @@ pub(super) fn describe_statuses(
 mod tests {
     use super::LeaderAnswer::Itself;
     use super::*;
+
+    #[test]
+    fn digest_is_not_missing_before_the_first_write() {
+        let describe = |applied| {
+            let mut status = Status::default();
+            status.applied = Some(applied);
+            describe_statuses(&[(NodeId(1), Ok(status))]).unwrap().0
+        };
+        assert!(describe(0).ends_with("only after the first write") && describe(5).ends_with("and `digest`"));
+    }
 
     #[test]
     fn all_nodes_must_name_the_same_leader() {
