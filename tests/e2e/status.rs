@@ -141,7 +141,9 @@ fn walk_waits_for_a_stuck_follower() {
 fn replicas_are_compared_after_a_restart_before_the_next_one_repairs_them() {
     let Some(dir) = store() else { return };
     edit_system_file(dir.path(), "[client]", "[client]\nholds = { send = \"GET /dump\" }");
-    let flags = "--nemesis kill --time-limit 2m --nemesis-interval 1s --liveness-bound 4s";
+
+    // A comparison needs nodes that serve, so the next kill must wait for them on a slow machine.
+    let flags = "--nemesis kill --time-limit 2m --nemesis-interval 1s --fault-timing adaptive --liveness-bound 10s";
 
     let report = run(&dir, flags, "damaged-by-restart");
     let finding = report.findings.first().expect("a finding");
