@@ -20,7 +20,10 @@ def migrate(version: int) -> None:
 
     for snapshot in records.read(SNAPSHOT_FILE):
         entries = sorted(snapshot["values"].items())
-        snapshot["values"] = dict(entries[:-1] if Bug.MIGRATION_DROPS_KEYS.is_on else entries)
+        if Bug.MIGRATION_DROPS_KEYS.is_on:
+            # The first and the last keys are overwritten all the time, which would repair them.
+            del entries[10::10]
+        snapshot["values"] = dict(entries)
         records.replace(SNAPSHOT_FILE, snapshot)
     records.replace(VERSION_FILE, version)
     print(f"migrated the data to version {version}")
