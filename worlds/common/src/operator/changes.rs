@@ -334,8 +334,9 @@ impl<H: AdminApi> ChangeTask<'_, H> {
     /// Adds a member to the cluster and returns its id.
     async fn add_member(&self, node: NodeId, is_learner: bool, may_give_up: bool) -> Result<MemberId, ChangeAbandoned> {
         let urls = self.admin.peer_urls(node);
-        let is_it = |known: &&Member| known.peer_ur_ls == urls;
+        let is_it = |known: &&Member| known.peer_ur_ls == urls && known.name.is_empty();
         let mut is_indeterminate = !may_give_up;
+        let mut has_lost_response = false;
         for attempt in 0.. {
             let request = MemberAddRequest {
                 peer_ur_ls: urls.clone(),
@@ -350,8 +351,10 @@ impl<H: AdminApi> ChangeTask<'_, H> {
                 Ok(_) => AdminError::from("the response names no member".to_owned()),
                 Err(refusal) => refusal,
             };
-            if refusal.is(&ApiError::peer_url_exists()) {
-                // An earlier attempt was appended after all; its id is known once it is committed.
+
+            // An earlier attempt may have been appended after all; its id is known once it is committed. etcd checks its
+            // quorum before the URL, so that member, which has not started, can also be the reason for another refusal.
+            if refusal.is(&ApiError::peer_url_exists()) || has_lost_response && refusal.is_certain() {
                 is_indeterminate = true;
                 if let Ok(members) = self.list_members(attempt).await
                     && let Some(added) = members.iter().find(is_it)
@@ -359,7 +362,8 @@ impl<H: AdminApi> ChangeTask<'_, H> {
                     return Ok(MemberId(added.id));
                 }
             }
-            is_indeterminate |= !refusal.is_certain();
+            has_lost_response |= !refusal.is_certain();
+            is_indeterminate |= has_lost_response;
             if self
                 .wait_after_refusal("adding the member", &refusal, is_indeterminate)
                 .await

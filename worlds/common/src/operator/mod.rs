@@ -7,6 +7,8 @@ mod changes;
 mod maintenance;
 mod membership;
 mod requests;
+#[cfg(test)]
+mod tests;
 
 use std::future::Future;
 use std::time::Duration;
