@@ -240,6 +240,8 @@ pub(super) fn final_reads_property(seen: &Observations, served: &[NodeId], is_re
         .filter(|node| !node.unread.is_empty())
         .map(|node| format!("{} on {}", counted(node.unread.len(), "key"), node.node))
         .collect();
+    let is_served_by_few = (1..reads.len()).contains(&served.len());
+    let is_divided = !served.is_empty() && reads.iter().any(|node| node.read != reads[0].read);
     let assessment = if reads.is_empty() {
         Assessment::untested("no final reads were made").fail_if_required_and_untested(is_required && seen.is_cut_short)
     } else if !unread.is_empty() {
@@ -251,8 +253,13 @@ pub(super) fn final_reads_property(seen: &Observations, served: &[NodeId], is_re
         Assessment::untested(format!("{} not read in time{reason}", unread.join(", ")))
             .with_remedy(remedy)
             .fail_if_required_and_untested(is_required)
-    } else if (1..reads.len()).contains(&served.len()) {
-        let detail = format!("{}, all served by {}", counted(read, "read"), listed(served));
+    } else if is_served_by_few || is_divided {
+        let by = if is_served_by_few {
+            "all served by"
+        } else {
+            "divided among"
+        };
+        let detail = format!("{}, {by} {}", counted(read, "read"), listed(served));
         let title = "Every key was read at the end";
         return BuiltInProperty::FinalReads.property_with_name(
             BuiltInProperty::FinalReads.id(),

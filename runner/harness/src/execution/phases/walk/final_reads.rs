@@ -1,5 +1,8 @@
 //! Reads the keys of a walk that are not in its sample. They are too many for one client per node.
 //!
+//! Where the replicas are compared, or the leader serves all reads, the nodes divide these keys. One read then shows a
+//! lost write, and the comparison a node that differs.
+//!
 //! Keys whose writes failed or have no result are read too: a store may have applied a write that it rejected, or
 //! applied an interrupted one on only some nodes.
 
@@ -9,6 +12,7 @@ use tribunal_workload::NodeReads;
 use tribunal_world::World;
 
 use crate::checks::observations::Observations;
+use crate::config::capabilities::ReplicaComparison;
 use crate::execution::phases::{PhaseRunner, join_tasks};
 
 /// The most clients at one node. Some servers have a small pool of threads, with one for each connection.
@@ -18,7 +22,7 @@ const CLIENTS_MAX: u32 = 4;
 const KEYS_MIN: usize = 50;
 
 impl<W: World> PhaseRunner<'_, W> {
-    /// Reads `keys` through each node of `reads`, and adds the results to them. Returns the number of successful reads.
+    /// Reads `keys` through the nodes of `reads`, and adds the results to them. Returns the number of successful reads.
     pub(in crate::execution::phases) async fn read_rest_of_walk(
         &self,
         keys: &[String],
@@ -26,13 +30,20 @@ impl<W: World> PhaseRunner<'_, W> {
         seen: &mut Observations,
     ) -> u64 {
         let clients_per_node = self.spec.walk_request_limits().reads.clamp(1, CLIENTS_MAX) as usize;
-        let shares = keys.chunks(keys.len().div_ceil(clients_per_node).max(KEYS_MIN));
+        let is_divided = self.may_divide_reads() && reads.iter().all(|node| node.unread.is_empty());
+        let mut parts = keys.chunks(keys.len().div_ceil(reads.len().max(1)).max(1));
 
         // A node that has already missed a key would cost another wait.
         let mut assignments = Vec::new();
         for (index, node) in reads.iter_mut().enumerate() {
+            let keys = if is_divided {
+                parts.next().unwrap_or_default()
+            } else {
+                keys
+            };
             if node.unread.is_empty() && !self.is_stopped() {
-                assignments.extend(shares.clone().map(|share| (index, share)));
+                let shares = keys.chunks(keys.len().div_ceil(clients_per_node).max(KEYS_MIN));
+                assignments.extend(shares.map(|share| (index, share)));
             }
             node.unread.extend(keys.iter().cloned());
         }
@@ -83,5 +94,14 @@ impl<W: World> PhaseRunner<'_, W> {
             node.counts += share.counts;
         }
         successes
+    }
+
+    /// The final reads may stand in for the audit of an upgraded node, and a weaker model promises nothing about one read.
+    fn may_divide_reads(&self) -> bool {
+        let system = &self.spec.system;
+        let has_comparison = system.can_dump_replicas() || system.replica_comparison != ReplicaComparison::Never;
+        let is_exempt = self.spec.cluster.upgrade_to.is_some() || self.spec.checks.allows_stale_reads();
+        let will_compare = has_comparison && !self.has_workload_ended();
+        (will_compare || system.routes_to_leader()) && !is_exempt && !self.spec.kind.is_simulated()
     }
 }
