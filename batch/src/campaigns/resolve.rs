@@ -189,15 +189,17 @@ fn resolve_case(flags: &[String], name: &str, files: &SystemFiles) -> Result<Res
     let test = test.map_err(CaseError::Settings)?;
 
     // Only what the file did not ask for can be left out.
-    let is_default = command.is_none() && settings.nemesis.is_none() && settings.time_limit.is_none();
+    let is_default = command.is_none() && settings.nemesis.is_none();
     let probe_time = match is_default && settings.quorum.is_none() && test.spec.config.quorum.is_some() {
         true => PROBE_TIME,
         false => Duration::ZERO,
     };
-    let walk_time = match is_default && test.spec.has_walk() && test.spec.checks.extensions.nemesis.faults.is_none() {
-        true => test.time_limit() - test.spec.walk_start(),
-        false => Duration::ZERO,
-    };
+    let has_default_time = is_default && settings.time_limit.is_none();
+    let walk_time =
+        match has_default_time && test.spec.has_walk() && test.spec.checks.extensions.nemesis.faults.is_none() {
+            true => test.time_limit() - test.spec.walk_start(),
+            false => Duration::ZERO,
+        };
     Ok(ResolvedCase {
         additions: walk_time + probe_time,
         probe_time,

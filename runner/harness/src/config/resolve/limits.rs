@@ -142,6 +142,6 @@ mod tests {
             "{gap:?}"
         );
         BuiltInProperty::WithinLimits.assert_expected_outcomes([gap]);
-        assert_eq!(unavailable_feature_properties(&run("--keys=1 --time-limit=5s")), []);
+        assert_eq!(unavailable_feature_properties(&run("--keys=1 --nemesis=kill")), []);
     }
 }

@@ -1,7 +1,10 @@
 //! Checks that a run can walk between majorities, and completes a default run with a walk and a final restart.
 
+use std::time::Duration;
+
 use crate::config::capabilities::DiskModel;
 use tribunal_history::FaultKind;
+use tribunal_history::text::listed;
 use tribunal_nemesis::Exclusion;
 use tribunal_nemesis::walk::{NAME, NODES_MIN};
 
@@ -12,6 +15,9 @@ use crate::config::spec::{OptionalFeature, RunSpec};
 
 /// A store spends most of a walk on elections, so only this part of its time counts toward `--min-ok`.
 const SERVING_SHARE: f64 = 0.1;
+
+/// The shortest time limit with the whole default plan. Its walk has eight seconds, and the probes take about twelve.
+const TIME_LIMIT_MIN: Duration = Duration::from_secs(20);
 
 /// Runs after the faults and the triggers are resolved.
 pub(super) fn resolve(spec: &mut RunSpec, request: &RunRequest<'_>) -> anyhow::Result<()> {
@@ -33,7 +39,7 @@ pub(super) fn resolve(spec: &mut RunSpec, request: &RunRequest<'_>) -> anyhow::R
     Ok(())
 }
 
-/// Returns true if the run has faults, and only a flag for them or for the time limit could have chosen others.
+/// Returns true if the run has faults, and only `--nemesis` could have chosen others.
 fn has_default_faults(spec: &RunSpec, request: &RunRequest<'_>) -> bool {
     let config = &spec.config;
     let has_own_faults = !request.selection.faults.is_empty()
@@ -42,27 +48,49 @@ fn has_default_faults(spec: &RunSpec, request: &RunRequest<'_>) -> bool {
     spec.kind.is_live() && !has_own_faults && !spec.nemesis.kinds.is_empty() && !config.is_part_of_search
 }
 
+/// A time limit changes only the length of the faults. The walk takes its usual share of it.
 fn complete_default_run(spec: &mut RunSpec) {
-    if spec.config.is_short_of_time {
-        let reason = "the budget leaves out the majority walk, the quorum probes and the final restart; raise it";
-        spec.mark_unavailable(OptionalFeature::BeyondLimit, reason);
-    }
-    if spec.config.nemesis.is_some() || spec.config.time_limit.is_some() || spec.config.is_short_of_time {
-        // A flag with its default value is left out of the command that repeats the run, which would then be longer.
-        let flag = if spec.config.nemesis.is_some() && spec.config.time_limit.is_none() {
-            "nemesis"
-        } else {
-            "time-limit"
-        };
-        let record = &mut spec.record;
-        if !record.changed_flags.contains_key("nemesis") && !record.changed_flags.contains_key("time-limit") {
-            record.set_flag(flag, &record.flags[flag].clone());
+    // A flag with its default value is left out of the command that repeats the run, which would then be another.
+    for (flag, is_needed) in [
+        ("nemesis", spec.config.nemesis.is_some() || spec.config.is_short_of_time),
+        (
+            "time-limit",
+            spec.config.nemesis.is_none() && spec.config.time_limit.is_some(),
+        ),
+    ] {
+        if is_needed && !spec.record.changed_flags.contains_key(flag) {
+            spec.record.set_flag(flag, &spec.record.flags[flag].clone());
         }
-        return;
     }
 
     // Nodes that Tribunal has not started may serve other users too.
-    if spec.system.may_hold_old_data {
+    if spec.config.nemesis.is_some() || spec.system.may_hold_old_data {
+        return;
+    }
+
+    let spares_leader = |exclusion: &Exclusion| exclusion.is_leader() && exclusion.fault().is_none();
+    let walks = spec.available(Feature::Walk).is_ok() && !spec.nemesis.exclusions.iter().any(spares_leader);
+    let restarts = spec.nemesis.kinds.contains(&FaultKind::Kill) && spec.may_kill_all() && spec.tolerates_its_kills();
+    let probes = spec.usual_quorum_probes().filter(|_| spec.config.quorum.is_none());
+
+    let is_too_short = spec.config.time_limit.is_some_and(|limit| limit < TIME_LIMIT_MIN);
+    if spec.config.is_short_of_time || is_too_short {
+        let parts = [
+            (walks, "the majority walk"),
+            (probes.is_some(), "the quorum probes"),
+            (restarts && !spec.config.final_restart, "the final restart"),
+        ];
+        let parts = Vec::from_iter(parts.into_iter().filter(|(has, _)| *has).map(|(_, name)| name));
+        let reason = match is_too_short {
+            true => format!(
+                "--time-limit leaves out {}; raise it to {TIME_LIMIT_MIN:?}",
+                listed(&parts)
+            ),
+            false => format!("the budget leaves out {}; raise it", listed(&parts)),
+        };
+        if !parts.is_empty() {
+            spec.mark_unavailable(OptionalFeature::BeyondLimit, &reason);
+        }
         return;
     }
 
@@ -71,24 +99,25 @@ fn complete_default_run(spec: &mut RunSpec) {
         spec.config.write_once_keys = true;
         additions.push(("write-once-keys", true.to_string()));
     }
-    if spec.nemesis.kinds.contains(&FaultKind::Kill) && spec.may_kill_all() && spec.tolerates_its_kills() {
+    if restarts {
         spec.config.final_restart = true;
         additions.push(("final-restart", true.to_string()));
     }
-    if spec.config.quorum.is_none() {
-        spec.config.quorum = spec.usual_quorum_probes();
-        additions.extend(spec.config.quorum.map(|promise| ("quorum", promise.name().to_owned())));
+    if let Some(promise) = probes {
+        spec.config.quorum = probes;
+        additions.push(("quorum", promise.name().to_owned()));
     }
 
-    let spares_leader = |exclusion: &Exclusion| exclusion.is_leader() && exclusion.fault().is_none();
-    if spec.available(Feature::Walk).is_ok() && !spec.nemesis.exclusions.iter().any(spares_leader) {
+    if walks {
+        spec.nemesis.custom.push(NAME.to_owned());
+        additions.push(("nemesis", format!("{},{NAME}", spec.record.fault_list)));
+    }
+    if walks && spec.config.time_limit.is_none() {
         let longer = time_with_walk(spec.time_limit);
         if spec.config.min_ok.is_none() {
             spec.checks.ok_min = spec.checks.ok_min * longer.as_secs() / spec.time_limit.as_secs();
         }
         spec.time_limit = longer;
-        spec.nemesis.custom.push(NAME.to_owned());
-        additions.push(("nemesis", format!("{},{NAME}", spec.record.fault_list)));
         additions.push(("time-limit", format!("{}s", longer.as_secs())));
     }
     if spec.cluster.nodes == 2 {
@@ -136,6 +165,8 @@ mod tests {
     use crate::config::settings::shell_flags;
     use crate::fixtures::{resolved, resolved_config};
 
+    const DEFAULT_FAULTS: &str = "--nemesis=kill,pause,isolate,isolate-inbound,isolate-outbound";
+
     fn run(flags: &str) -> RunSpec {
         resolved(&Vec::from_iter(flags.split_whitespace()), |_| {}).expect("valid flags")
     }
@@ -146,7 +177,7 @@ mod tests {
         let walk = steps.pop().expect("a step");
         assert!(is_walk(&walk.fault));
         assert_eq!((walk.at_ms, walk.duration_ms), (30_000, 20_000));
-        assert_eq!(steps, run("--time-limit=30s").schedule().steps);
+        assert_eq!(steps, run(DEFAULT_FAULTS).schedule().steps);
     }
 
     #[test]
@@ -158,11 +189,13 @@ mod tests {
             ("--exclude=kill:majority", [true, false, true]),
             ("--exclude=leader", [false, false, true]),
             ("--nodes=1", [false, true, true]),
-            ("--time-limit=30s", [false; 3]),
-            (
-                "--nemesis=kill,pause,isolate,isolate-inbound,isolate-outbound",
-                [false; 3],
-            ),
+            ("--time-limit=20s", [true; 3]),
+            ("--time-limit=30s", [true; 3]),
+            ("--time-limit=50s", [true; 3]),
+            ("--time-limit=5m", [true; 3]),
+            ("--time-limit=19s", [false; 3]),
+            (DEFAULT_FAULTS, [false; 3]),
+            (&format!("{DEFAULT_FAULTS} --time-limit=40s"), [false; 3]),
             ("--nemesis=all", [false; 3]),
             ("--workload=lease", [false; 3]),
             ("--trigger=tour", [false; 3]),
@@ -178,6 +211,19 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn time_limit_is_the_whole_length_and_names_what_does_not_fit() {
+        let walk = run("--time-limit=5m").schedule().steps.pop().expect("a step");
+        assert_eq!((walk.at_ms, walk.duration_ms), (180_000, 120_000));
+
+        let reasons = |flags| Vec::from_iter(run(flags).unavailable.into_iter().map(|missing| missing.reason));
+        assert_eq!(reasons("--time-limit=20s"), [""; 0]);
+        assert_eq!(
+            reasons("--time-limit=5s --nodes=1"),
+            ["--time-limit leaves out the final restart; raise it to 20s"]
+        );
     }
 
     #[test]
