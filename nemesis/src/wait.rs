@@ -3,12 +3,18 @@
 //! A wait has three ends, and only one of them can count against the store. Whether the machine was overloaded meanwhile
 //! is left to the evaluator, which has the samples of its load.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::select;
+use tokio::sync::Notify;
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 
 /// A wait that slows down looks again after this fraction of the time that it has taken.
 const SLOWDOWN_DIVISOR: u32 = 10;
+
+/// The longest sleep of a wait that events wake.
+const INTERVAL_BETWEEN_EVENTS: Duration = Duration::from_millis(50);
 
 /// How a wait has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +45,7 @@ pub struct Watch<'a, E> {
     env: &'a E,
     interval: Duration,
     interval_max: Duration,
+    events: Option<&'a Notify>,
     is_over: Box<dyn Fn() -> bool + 'a>,
 }
 
@@ -49,6 +56,7 @@ impl<'a, E: Env> Watch<'a, E> {
             env,
             interval,
             interval_max: interval,
+            events: None,
             is_over: Box::new(is_over),
         }
     }
@@ -59,6 +67,7 @@ impl<'a, E: Env> Watch<'a, E> {
         Self {
             interval,
             interval_max: interval,
+            events: None,
             ..self
         }
     }
@@ -67,6 +76,17 @@ impl<'a, E: Env> Watch<'a, E> {
     #[must_use]
     pub fn slowing_to(self, interval_max: Duration) -> Self {
         Self { interval_max, ..self }
+    }
+
+    /// Looks at each of these events, if there are any, and otherwise only as often as the end of the run must be noticed.
+    #[must_use]
+    pub fn woken_by(self, events: Option<&'a Notify>) -> Self {
+        let interval_max = events.map_or(self.interval_max, |_| INTERVAL_BETWEEN_EVENTS);
+        Self {
+            interval_max,
+            events,
+            ..self
+        }
     }
 
     /// Waits until `condition` holds.
@@ -89,7 +109,13 @@ impl<'a, E: Env> Watch<'a, E> {
             } else if waited >= bound {
                 return Waited::Missed(observation);
             }
-            E::Runtime::sleep((waited / SLOWDOWN_DIVISOR).clamp(self.interval, self.interval_max)).await;
+            match self.events {
+                Some(events) => {
+                    let sleep = E::Runtime::sleep(waited.clamp(self.interval, self.interval_max).min(bound - waited));
+                    select(pin!(sleep), pin!(events.notified())).await;
+                }
+                None => E::Runtime::sleep((waited / SLOWDOWN_DIVISOR).clamp(self.interval, self.interval_max)).await,
+            }
         }
     }
 

@@ -52,7 +52,7 @@ table! {
         LostWrites QuorumProbes MajorityRecall CrashRecovery BareQuorum Audited;
     // Tribunal observes these itself: processes, links, disks, evidence files, and its own plans.
     [] => QuorumDurability ProtocolInvariant NoCrash NoPanic Declarations Partitions PowerFailure LeaderChange MinorityFault
-        Triggers CrashPoints Snapshots VolatileDisk PrivateNetwork WithinLimits CrashSituation TourStep WholeCluster
+        Triggers Interruptions CrashPoints Snapshots VolatileDisk PrivateNetwork WithinLimits CrashSituation TourStep WholeCluster
         Recordings Cases EnoughTests Workloads CrashTests Tours HeavyLoad Ingredients ModelInvariant StoreFollowsModel
         EvidenceExplained ModelCoverage Upgraded WholeRun;
 }

@@ -25,6 +25,7 @@ mod extensions;
 mod followers;
 mod harness_errors;
 mod images;
+mod interruptions;
 mod lifecycle;
 mod limits;
 mod log;

@@ -80,6 +80,12 @@ impl Coverage {
         self.has_pair(ingredient, ingredient)
     }
 
+    /// Returns a key that is lower the more rarely tests had an ingredient, or have missed it.
+    pub(crate) fn tries(&self, ingredient: &Ingredient) -> u32 {
+        let hits = self.pairs.get(&(ingredient.clone(), ingredient.clone()));
+        hits.unwrap_or(&0) * MISSES_MAX + self.misses.get(ingredient).unwrap_or(&0)
+    }
+
     pub(crate) fn has_pair(&self, one: &Ingredient, other: &Ingredient) -> bool {
         let pair = (one.min(other).clone(), one.max(other).clone());
         self.pairs.get(&pair).is_some_and(|count| *count > 0)

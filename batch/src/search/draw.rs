@@ -13,6 +13,7 @@ use tribunal_world_process::DiskMode;
 use super::coverage::Coverage;
 use super::ingredient::{Ingredient, Ingredients};
 use super::load::HeavyLoad;
+use super::situations;
 use super::space::{FaultChoice, SearchSpace};
 use super::test::TestSettings;
 use tribunal_harness::config::RunConfig;
@@ -119,6 +120,7 @@ impl SearchSpace {
             no_sensitivity: true,
             is_part_of_search: true,
             quorum: None,
+            interrupt: Vec::new(),
             ..given.with_seed(seed).with_limits(given.limits())
         }
     }
@@ -198,12 +200,18 @@ impl<'a> Draw<'a> {
         self.adapt_timing();
 
         // Nodes restart faster on the real disk, which pays only once the walks have covered their ingredients.
-        let has_due = space.ingredients.iter().any(|one| self.is_due(one));
+        let has_due = space
+            .ingredients
+            .iter()
+            .any(|one| self.is_due(one) && one.situation().is_none());
         let loses_power = self.loses_power(if has_due { 1.0 } else { 0.6 });
         self.set_disk(loses_power);
         self.frequent_snapshots();
 
         // The first walk tests the system as its file describes it.
+        if !is_first || !space.base.interrupt.is_empty() {
+            self.interruptions();
+        }
         if !is_first {
             self.settings(0.75);
 
@@ -223,6 +231,20 @@ impl<'a> Draw<'a> {
         if !space.has_mixed_tests() || space.base.quorum.is_some() {
             self.probe_quorum();
         }
+    }
+
+    /// Begins a walk with the rarest situations: always while some are due, and afterward half of the time.
+    fn interruptions(&mut self) {
+        let rarest = situations::rarest(&self.space.situations, self.aim.coverage);
+        let ingredients = Ingredients::from_iter(rarest.iter().copied().map(Ingredient::of_situation));
+        let is_wanted = ingredients.iter().any(|one| self.is_due(one)) || !self.space.base.interrupt.is_empty();
+        if rarest.is_empty() || !is_wanted && self.rng.random() {
+            return;
+        }
+
+        self.config.interrupt = situations::abbreviated(&rarest);
+        self.chosen.retain(|one| !matches!(one, Ingredient::Move(_)));
+        self.chosen.extend(ingredients);
     }
 
     /// Faults and the volatile disk would lower the throughput. The final restart shows what has not reached the files.
@@ -453,13 +475,18 @@ impl<'a> Draw<'a> {
         for (name, values) in &space.table.options {
             let mut options = values.iter().map(|value| format!("{name}={value}")).collect_vec();
 
-            // Files usually list the value that makes rare work most frequent last, and the first tour depends on that work.
+            // Files usually list the value that makes rare work most frequent last. The first tour and some interruptions depend on it.
             let is_new = |option: &String| self.is_new(&Ingredient::Setting(option.clone()));
             let is_first_tour = self.chosen.contains(&tour) && !self.aim.coverage.has(&tour);
-            if let Some(last) = options.iter().rfind(|option| is_first_tour || is_new(option)).cloned() {
+            let needs_rare_work = is_first_tour || self.chosen.iter().any(interrupts_rare_work);
+            if let Some(last) = options
+                .iter()
+                .rfind(|option| needs_rare_work || is_new(option))
+                .cloned()
+            {
                 options = vec![last];
             }
-            let chance = if is_first_tour { 1.0 } else { chance };
+            let chance = if needs_rare_work { 1.0 } else { chance };
             let option = self.choose_sometimes(&options, chance, |option| Ingredient::Setting(option.clone()));
             self.options.extend(option);
         }
@@ -637,6 +664,10 @@ fn is_invasive(name: &str) -> bool {
             assumption,
             Some(ToleranceAssumption::Corruption | ToleranceAssumption::DataLoss)
         )
+}
+
+fn interrupts_rare_work(ingredient: &Ingredient) -> bool {
+    ingredient.situation().is_some_and(|one| one.activity.needs_disks())
 }
 
 fn changes_members(name: &str) -> bool {

@@ -583,7 +583,12 @@ impl SearchSource<'_> {
     ) -> SmallestTest {
         let saved = observed.crash_states.get(&failure.id);
         let mut features = drawn.features.clone();
-        features.retain(|one| !matches!(one, Ingredient::Move(_) | Ingredient::Assumes(_)));
+        features.retain(|one| {
+            !matches!(
+                one,
+                Ingredient::Move(_) | Ingredient::Situation(_) | Ingredient::Assumes(_)
+            )
+        });
         features.extend(observed.assumptions_before(drawn, &FailureOccurrence::from_id(&failure.id)));
         features.extend(saved.iter().flat_map(|saved| saved.assumptions.clone()));
 

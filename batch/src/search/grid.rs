@@ -1,4 +1,4 @@
-//! The grid on a search's page: how many tests of each workload had each group of ingredients.
+//! The grids on a search's page: how many tests of each workload had each group of ingredients, and each situation.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,7 @@ use super::journal::TestEntry;
 
 /// Adds an empty cell for everything that the search can draw.
 pub(super) fn add_empty_cells(notes: &mut Notes, possible: &BTreeSet<Ingredient>) {
+    add_situations(notes, possible, 0, 0);
     for feature in possible {
         if let Ingredient::Workload(workload) = feature {
             row_names(possible)
@@ -23,15 +24,22 @@ pub(super) fn add_test(notes: &mut Notes, test: &TestEntry) {
     if workload.is_empty() {
         return;
     }
+    add_situations(notes, &test.exercised, 1, (!test.failures.is_empty()).into());
     for row in row_names(&test.exercised) {
         notes.add_coverage(&row, workload, 1, (!test.failures.is_empty()).into());
+    }
+}
+
+fn add_situations(notes: &mut Notes, ingredients: &BTreeSet<Ingredient>, tests: u64, failing: u64) {
+    for situation in ingredients.iter().filter_map(Ingredient::situation) {
+        notes.add_situation(&situation.interruption(), situation.activity.name(), tests, failing);
     }
 }
 
 fn row_names(ingredients: &BTreeSet<Ingredient>) -> BTreeSet<String> {
     let rows = ingredients.iter().filter_map(|ingredient| {
         Some(match ingredient.group() {
-            Ingredient::Workload(_) | Ingredient::PosixState => return None,
+            Ingredient::Workload(_) | Ingredient::PosixState | Ingredient::Situation(_) => return None,
             Ingredient::Trigger(text) if text.contains(' ') => "single triggers".to_owned(),
             Ingredient::Move(name) => format!("move: {name}"),
             Ingredient::Setting(name) => format!("setting: {name}"),

@@ -16,6 +16,8 @@ pub(crate) enum Ingredient {
     Fault(String),
     /// An opening of the walk.
     Move(String),
+    /// An interruption of an activity, by its name.
+    Situation(String),
     Sequence(String),
     FinalRestart,
     CrashTest,
@@ -55,6 +57,7 @@ impl Ingredient {
             Self::Workload(name) => ("workloads", name.as_str()),
             Self::Fault(name) => ("faults", name.as_str()),
             Self::Move(name) => ("moves", name.as_str()),
+            Self::Situation(name) => ("interruptions", name.as_str()),
             Self::Sequence(name) => ("sequences", name.as_str()),
             Self::FinalRestart => ("restarts", "at the end"),
             Self::CrashTest => ("restarts", "from the states of a crash test"),
@@ -81,10 +84,16 @@ pub(super) fn workload_of(ingredients: &Ingredients) -> &str {
 
 /// Returns a line for each kind of ingredient. The ingredients are sorted, and each has a suffix.
 pub(super) fn format_by_kind<'a>(ingredients: impl Iterator<Item = (&'a Ingredient, String)>) -> Vec<String> {
-    let named = ingredients.map(|(ingredient, suffix)| (ingredient.kind_and_name(), suffix));
-    let kinds = named.chunk_by(|((kind, _), _)| *kind);
-    let lines = kinds
-        .into_iter()
-        .map(|(kind, names)| format!("{kind}: {}", names.map(|((_, name), suffix)| name + &suffix).join(", ")));
+    let kinds = ingredients.chunk_by(|(ingredient, _)| ingredient.kind_and_name().0);
+    let lines = kinds.into_iter().map(|(kind, all)| {
+        // There are too many situations to name each, and the grid has their numbers.
+        let all = all.collect_vec();
+        let situations = all.iter().filter_map(|(one, _)| one.situation()).collect_vec();
+        let names = match situations.is_empty() {
+            true => Vec::from_iter(all.iter().map(|(one, suffix)| one.kind_and_name().1 + suffix)),
+            false => super::situations::abbreviated(&situations),
+        };
+        format!("{kind}: {}", names.join(", "))
+    });
     lines.collect()
 }

@@ -123,7 +123,7 @@ struct JournalLine {
 
 impl Record for JournalLine {
     const FORMAT: &'static str = "tribunal-search-entry";
-    const VERSION: u32 = 5;
+    const VERSION: u32 = 6;
     const VERSION_MIN: u32 = 1;
 }
 

@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `space`, `ingredient`, `requirements` | what the system allows, and what a pass needs |
 //! | `draw`, `load`, `test` | make a test |
-//! | `order`, `coverage`, `known_failures` | choose the next test, and step around known failures |
+//! | `order`, `coverage`, `situations`, `known_failures` | choose the next test, and step around known failures |
 //! | `execute`, `perform`, `cutoff`, `observations` | run the tests within the budget |
 //! | `occurrences`, `causes`, `reduce` | tell failures apart, and make their tests smaller |
 //! | `journal`, `summary`, `grid`, `advice` | what a campaign's files and pages have no field for |
@@ -33,6 +33,7 @@ mod perform;
 mod reduce;
 mod requirements;
 mod scope;
+mod situations;
 mod space;
 pub(crate) mod summary;
 mod test;
@@ -232,6 +233,7 @@ impl Search {
             Ingredient::Workload(_) => "a test has one workload",
             Ingredient::Setting(_) => "a test has one value of each setting",
             Ingredient::Fault(_) | Ingredient::Quorum => "the earlier tests have no room for this",
+            Ingredient::Situation(_) => "a walk has time for only a few",
             Ingredient::Assumes(_) => "none of them has a fault that needs this",
             _ => "this needs a test of its own",
         };

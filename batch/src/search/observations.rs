@@ -141,6 +141,7 @@ fn exercised_features(drawn: &DrawnTest, test: &RenderedTest, record: &TriggerRe
         }
         Ingredient::Fault(name) => effective().any(|fault| fault_name(&fault.fault) == name),
         Ingredient::Move(name) => test.course.walk_openings.contains(name),
+        Ingredient::Situation(name) => test.course.situations.contains(name),
         Ingredient::Sequence(_) => effective().next().is_some(),
         Ingredient::Quorum => holds(BuiltInProperty::QuorumProbes) || fails(BuiltInProperty::Quorum),
         Ingredient::SlowLinks => holds(BuiltInProperty::SlowLinks) || fails(BuiltInProperty::SlowLinks),
@@ -159,6 +160,9 @@ fn exercised_features(drawn: &DrawnTest, test: &RenderedTest, record: &TriggerRe
         }
     };
     let mut exercised = BTreeSet::from_iter(drawn.features.iter().filter(took_effect).cloned());
+
+    // A long walk also reaches situations that it was not drawn for.
+    exercised.extend(test.course.situations.iter().cloned().map(Ingredient::Situation));
 
     // Walks and tours choose faults of their own. The final restart and the probes prove nothing about a fault under load.
     let is_tour = drawn.features.contains(&Ingredient::Trigger(TOUR.to_owned()));

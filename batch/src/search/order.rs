@@ -254,7 +254,10 @@ impl TestScheduler {
             let turns = self.turns[*case];
 
             let count = |is_wanted: fn(&Coverage, &Ingredient) -> bool| {
-                chosen.iter().filter(|one| is_wanted(aim.coverage, one)).count()
+                // The situations are many, and must not keep the other ingredients waiting.
+                let wanted = chosen.iter().filter(|one| is_wanted(aim.coverage, one));
+                let (situations, others): (Vec<_>, Vec<_>) = wanted.partition(|one| one.situation().is_some());
+                others.len() * 2 + situations.len().min(1)
             };
             let has_baseline = !aim.coverage.inherited().is_empty();
             let new = if has_baseline { count(Coverage::is_new) } else { 0 };

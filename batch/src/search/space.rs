@@ -6,6 +6,7 @@ use std::time::Duration;
 use tribunal_history::FaultKind;
 use tribunal_history::campaign::CampaignPlan;
 use tribunal_nemesis::walk;
+use tribunal_nemesis::walk::situation::Situation;
 use tribunal_workload::definition::Protocol;
 
 use super::ingredient::{Ingredient, Ingredients};
@@ -139,6 +140,8 @@ pub(super) struct SearchSpace {
     /// Those of them that `tribunal run` would inject.
     pub usual_faults: Vec<String>,
     pub maintenance: Vec<String>,
+    /// The situations that its walks can reach.
+    pub situations: Vec<Situation>,
     /// The numbers of nodes that tests may have besides the usual one.
     pub sizes: Vec<u16>,
     /// The workloads with which the quorum can be probed; none if the search leaves that out.
@@ -184,6 +187,7 @@ impl SearchSpace {
         let mut all = Ingredients::from_iter(self.strategies.iter().flat_map(|one| one.faults.ingredients()));
         all.extend(self.workloads.iter().cloned().map(Ingredient::Workload));
         all.extend(self.faults.iter().cloned().map(Ingredient::Fault));
+        all.extend(self.situations.iter().copied().map(Ingredient::of_situation));
         all.extend(self.sizes.iter().copied().map(Ingredient::size));
         all.extend((!self.quorum_workloads.is_empty()).then_some(Ingredient::Quorum));
         all.extend(self.etcd_flags.concat().into_iter().map(Ingredient::Setting));
@@ -238,6 +242,7 @@ impl SearchSpace {
             faults: kinds.iter().map(names).chain(scope.custom_faults()).collect(),
             usual_faults: usual_kinds.chain(usual.nemesis.custom.clone()).collect(),
             maintenance: Vec::new(),
+            situations: Vec::new(),
             sizes: scope.other_sizes(),
             quorum_workloads: if probes_quorum {
                 suitable_workloads(None)
@@ -399,10 +404,22 @@ impl SearchSpace {
             .or_else(|| scope.obstacle(Feature::Walk))
             .or(unsuitable);
 
-        match obstacle.filter(|_| !scope.widest.has_walk()) {
-            Some(reason) => self.leave_out("walks between majorities", &reason),
-            None => self.add_strategy(walk::NAME, 40, FaultChoice::Walk),
+        if let Some(reason) = obstacle.filter(|_| !scope.widest.has_walk()) {
+            return self.leave_out("walks between majorities", &reason);
         }
+        self.add_strategy(walk::NAME, 40, FaultChoice::Walk);
+
+        let (mut possible, left_out) = super::situations::possible_and_left_out(usual);
+        let named = self
+            .base
+            .interrupt
+            .iter()
+            .flat_map(|name| Situation::matching(name))
+            .flatten();
+        let named = BTreeSet::from_iter(named);
+        possible.retain(|one| named.is_empty() || named.contains(one));
+        self.situations = possible;
+        self.left_out.extend(left_out);
     }
 
     fn add_partial_partitions(&mut self, scope: &Scope) {

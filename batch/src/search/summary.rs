@@ -243,7 +243,10 @@ impl SearchSummary {
 
         let mut rest = self.possible.clone();
         rest.retain(|one| {
-            !matches!(one, Ingredient::Workload(_) | Ingredient::Fault(_)) && kinds.iter().all(|(_, kind)| kind != one)
+            !matches!(
+                one,
+                Ingredient::Workload(_) | Ingredient::Fault(_) | Ingredient::Situation(_)
+            ) && kinds.iter().all(|(_, kind)| kind != one)
         });
         let missed = rest.iter().filter(|one| !self.exercised.contains_key(one));
         let missed = missed.map(|one| one.kind_and_name().1).collect_vec();
@@ -254,6 +257,7 @@ impl SearchSummary {
             }
         };
         properties.extend((!rest.is_empty()).then(|| BuiltInProperty::Ingredients.property(assessment)));
+        properties.extend(super::situations::property(&self.possible, &self.exercised));
         properties
     }
 
@@ -364,6 +368,7 @@ impl BatchCoverage for SearchSummary {
             BuiltInProperty::Exercised,
             BuiltInProperty::EveryFunction,
             BuiltInProperty::CrashPoints,
+            BuiltInProperty::Interruptions,
         ];
         journaled.extend(self.required.is_none().then_some(BuiltInProperty::Triggers));
         run.properties

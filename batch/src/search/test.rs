@@ -69,7 +69,9 @@ impl SearchSpace {
         let faults = listed.filter(|name| is_scheduled(name));
         let faults = faults.chain(of_triggers.map(|kind| kind.name()));
         features.extend(faults.map(|name| Ingredient::Fault(name.to_owned())));
-        if spec.has_walk() {
+        let situations = &spec.nemesis.first_situations;
+        features.extend(situations.iter().copied().map(Ingredient::of_situation));
+        if spec.has_walk() && situations.is_empty() {
             features.extend(walk::plan::opening_names().map(|name| Ingredient::Move(name.to_owned())));
         }
         if let FaultChoice::Fixed(name) = &self.strategies[case].faults

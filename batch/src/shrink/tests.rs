@@ -23,7 +23,7 @@ const SYSTEM: &str = "leader = 'true'\noptions.mode = 'a'\nnode.command = 'serve
     [sequence.twice]\nsteps = [{ fault = 'pause', target = 'leader' }, { fault = 'kill', target = 'step 1' }]\n";
 
 /// Each flag with the values that are drawn for it. They include the defaults, which a command leaves out.
-const FLAGS: [(&str, &[&str]); 17] = [
+const FLAGS: [(&str, &[&str]); 18] = [
     (
         "nemesis",
         &[
@@ -51,6 +51,7 @@ const FLAGS: [(&str, &[&str]); 17] = [
     ("quorum", &["replicated"]),
     ("allow-untested", &["faults", "triggers,swaps"]),
     ("op-timeout", &["1s", "1s500ms"]),
+    ("interrupt", &["recovery", "catch-up:kill,recovery:pause:rest"]),
 ];
 
 /// Returns random settings, which need not fit together.

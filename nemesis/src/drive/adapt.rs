@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tribunal_env::Env;
 use tribunal_history::{FaultKind, NodeId};
 
@@ -43,6 +44,11 @@ pub trait StoreObserver: Sync {
 
     /// Returns true if a node has been started and is not ready yet.
     fn is_starting(&self) -> bool;
+
+    /// Returns what is notified when one of these answers may have changed. Without it, a walk polls them.
+    fn events(&self) -> Option<&Notify> {
+        None
+    }
 
     /// Tells the user about a change to the schedule.
     fn notice(&self, text: &str);

@@ -47,7 +47,7 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
             cut_off: Vec::new(),
             failover: Duration::ZERO,
         };
-        link.orders().extend([quiet, Order::Compare, Order::End]);
+        link.add_orders([quiet, Order::Compare, Order::End]);
         self.await_orders(link).await;
 
         let took = self.now().saturating_sub(began);

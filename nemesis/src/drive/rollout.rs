@@ -37,7 +37,7 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
     /// Orders an audit of each node that was just upgraded. Returns false if there is none.
     pub(super) fn order_audits(&mut self, link: &WalkLink<'_>) -> bool {
         let nodes = std::mem::take(&mut self.rollout.unaudited);
-        link.orders().extend(nodes.iter().copied().map(Order::AuditUpgrade));
+        link.add_orders(nodes.iter().copied().map(Order::AuditUpgrade));
         !nodes.is_empty()
     }
 

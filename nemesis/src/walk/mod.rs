@@ -10,24 +10,30 @@
 //! shared            n2       n3       n3, restarted
 //! ```
 //!
+//! Other moves interrupt something that the cluster does, such as a vote or a snapshot, and then need that node.
+//!
 //! A schedule has the whole walk as one step. `plan` chooses its moves, `drive/walk/` makes them, and the clients of
 //! the run follow the orders in a [`WalkLink`].
 //!
 //! Sequences, shrinking and the records of simulations therefore need nothing else. The faults within a walk get step
 //! numbers from 500,000,000. They do not count toward coverage, since many are too short to be proved.
 
+mod agenda;
 mod moves;
 pub mod plan;
+pub mod situation;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tribunal_history::fault::Injected;
 use tribunal_history::{Fault, FaultKind, NodeId, Schedule, Step};
 
 use self::plan::Move;
+use self::situation::Situation;
 use crate::drive::StoreObserver;
 use crate::schedule::{WARM_UP, millis};
 
@@ -125,6 +131,10 @@ pub struct WalkRules {
     pub overlaps_member_changes: bool,
     /// The faults that the store claims to tolerate, beyond cuts and restarts.
     pub claimed: Vec<FaultKind>,
+    /// The situations that the system allows.
+    pub situations: Vec<Situation>,
+    /// Those of them that the walk begins with.
+    pub first_situations: Vec<Situation>,
     /// The moves of every round. If there are none, the seed chooses them.
     pub moves: Vec<Move>,
     /// The time within which any majority must acknowledge a write, if the store promises that.
@@ -153,6 +163,8 @@ pub struct WalkResult {
     pub unrecovered: Option<Range<Duration>>,
     /// The [openings](plan::opening_names) of which it has made every move.
     pub openings: BTreeSet<&'static str>,
+    /// The situations in which the activity was seen, and the fault has had an effect.
+    pub situations: BTreeSet<Situation>,
     /// The latest moves, each with its start.
     pub moves: VecDeque<(Duration, Move)>,
 }
@@ -169,11 +181,28 @@ impl WalkResult {
     }
 }
 
+/// The control of real processes that interruptions need.
+pub trait NodeControl {
+    /// While this is set, the end of a kill does not wait until its nodes are ready.
+    fn set_hurried(&self, is_hurried: bool);
+
+    /// Returns true if the nodes' disks can hold operations.
+    fn has_traps(&self) -> bool;
+
+    /// Releases the operation that a node's disk holds. Unless `except` is `None`, it holds the next one of any other kind.
+    fn set_trap(&self, node: NodeId, except: Option<&BTreeSet<String>>);
+
+    /// Returns the kind of operation that the node's trap holds, such as `before rename *.snap`.
+    fn held(&self, node: NodeId) -> Option<String>;
+}
+
 /// Connects the nemesis with the clients, which run beside it.
 pub struct WalkLink<'a> {
     pub(crate) store: &'a dyn StoreObserver,
     pub(crate) rules: WalkRules,
+    nodes: Option<&'a dyn NodeControl>,
     orders: Mutex<VecDeque<Order>>,
+    new_order: Notify,
     result: Mutex<WalkResult>,
 }
 
@@ -183,9 +212,25 @@ impl<'a> WalkLink<'a> {
         Self {
             store,
             rules,
+            nodes: None,
             orders: Mutex::default(),
+            new_order: Notify::new(),
             result: Mutex::default(),
         }
+    }
+
+    /// Adds the control of the nodes, if they are real processes.
+    #[must_use]
+    pub fn with_control(self, nodes: Option<&'a dyn NodeControl>) -> Self {
+        Self { nodes, ..self }
+    }
+
+    pub(crate) fn disks(&self) -> Option<&'a dyn NodeControl> {
+        self.nodes.filter(|nodes| nodes.has_traps())
+    }
+
+    pub(crate) fn set_hurried(&self, is_hurried: bool) {
+        self.nodes.inspect(|nodes| nodes.set_hurried(is_hurried));
     }
 
     /// Returns the oldest order that is not complete.
@@ -196,6 +241,17 @@ impl<'a> WalkLink<'a> {
     /// Marks the current order as complete.
     pub fn complete_order(&self) {
         self.orders().pop_front();
+        self.store.events().inspect(|events| events.notify_one());
+    }
+
+    /// Completes when an order is added, or if one was since the last call.
+    pub async fn next_order(&self) {
+        self.new_order.notified().await;
+    }
+
+    pub(crate) fn add_orders(&self, orders: impl IntoIterator<Item = Order>) {
+        self.orders().extend(orders);
+        self.new_order.notify_one();
     }
 
     /// Returns the observations so far.

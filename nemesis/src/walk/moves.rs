@@ -3,6 +3,7 @@
 use tribunal_history::FaultKind;
 
 use super::Load;
+use super::situation::Situation;
 
 /// A change of the connected nodes, and what happens until the next one.
 #[derive(Clone, Debug, PartialEq)]
@@ -26,6 +27,8 @@ pub struct Move {
     pub claimed: Option<FaultKind>,
     /// What an operator does once the nodes are connected.
     pub operation: Option<Operation>,
+    /// An activity to interrupt on a connected cluster. The fault lasts for `linger`, under `load`.
+    pub interruption: Option<Interruption>,
     /// The time for which the leader's links then fail briefly, each on its own.
     pub flicker: f64,
     /// The number of writes for a leader that the move cuts off.
@@ -53,6 +56,7 @@ impl Move {
             impairment: None,
             claimed: None,
             operation: None,
+            interruption: None,
             flicker: 0.0,
             burst: 0,
             load: Load::Mixed,
@@ -61,6 +65,32 @@ impl Move {
             rush: 0.0,
         }
     }
+}
+
+/// One try of a situation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Interruption {
+    /// What is interrupted, and how.
+    pub situation: Situation,
+    /// The time of the fault.
+    pub moment: Moment,
+    /// The number of kinds of file operation that pass first. A burst of traffic counts as two.
+    pub steps: u32,
+    /// True if the links step the node, even though its disk could.
+    pub steps_links: bool,
+    /// True if the activity is brought about the hard way: an election or a snapshot by a restart, a member change by a replacement.
+    pub restarts: bool,
+}
+
+/// The time of a fault, relative to the activity that it interrupts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Moment {
+    /// The activity is requested while the fault lasts.
+    Before,
+    /// Some steps after its beginning.
+    During,
+    /// Just after its end.
+    After,
 }
 
 /// The nodes that a move connects, by their roles.

@@ -3,6 +3,8 @@
 //! The walk consists of rounds, with an audit after each. A round is an opening, and mostly a few terms under load. In many
 //! openings no client writes, because a committed write repairs most of what an unfinished term leaves behind.
 //!
+//! Once every opening has had its turn, every other round interrupts an activity instead.
+//!
 //! All times are multiples of the store's failover time.
 
 use rand::RngExt as _;
@@ -11,7 +13,9 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_env::{Purpose, Stream, seeded};
 use tribunal_history::{FaultKind, NodeId};
 
-pub use super::moves::{Connect, Move, Operation, Until};
+use super::agenda::Agenda;
+pub use super::moves::{Connect, Interruption, Moment, Move, Operation, Until};
+use super::situation::Situation;
 use super::{Load, NODES_MIN};
 use crate::links::Pair;
 
@@ -71,6 +75,9 @@ pub(crate) struct Repertoire {
     pub hands_over: bool,
     pub wipes: bool,
     pub claimed: Vec<FaultKind>,
+    pub situations: Vec<Situation>,
+    /// The situations that come before the openings.
+    pub first_situations: Vec<Situation>,
 }
 
 /// One of the short faults of a flicker.
@@ -89,6 +96,10 @@ pub(crate) struct WalkPlan {
     openings: Vec<Opening>,
     /// The number of times that all openings were drawn.
     cycles: u32,
+    pub agenda: Agenda,
+    is_turn_of_situation: bool,
+    /// The node of the last interruption, which the next majority must have.
+    needed: Option<NodeId>,
     repertoire: Repertoire,
     nodes: ChaCha8Rng,
     members: Vec<NodeId>,
@@ -117,6 +128,13 @@ impl WalkPlan {
             // A store with slow elections has time for few terms, and those under load find the most.
             openings: vec![Opening::None],
             cycles: 0,
+            agenda: Agenda::new(
+                rng(STREAM + 2),
+                repertoire.first_situations.clone(),
+                repertoire.situations.clone(),
+            ),
+            is_turn_of_situation: false,
+            needed: None,
             nodes: rng(STREAM + 1),
             connected: members.clone(),
             shared: members[0],
@@ -127,11 +145,38 @@ impl WalkPlan {
     }
 
     /// Returns true if every opening was part of a round.
-    pub(crate) fn has_used_all_openings(&self) -> bool {
+    fn has_used_all_openings(&self) -> bool {
         self.cycles > u32::from(!self.openings.is_empty())
     }
 
+    /// Returns true if the walk has made the moves for which it may take longer: the first situations, or else the openings.
+    pub(crate) fn has_done_its_duty(&self) -> bool {
+        match self.repertoire.first_situations.is_empty() {
+            true => self.has_used_all_openings(),
+            false => !self.agenda.has_first(),
+        }
+    }
+
+    /// Takes the result of an interruption: its node, if the fault has hit the activity.
+    pub(crate) fn note_interruption(&mut self, aimed: Interruption, node: Option<NodeId>) {
+        self.needed = node.filter(|node| self.members.contains(node));
+        if node.is_none() {
+            self.agenda.note_miss(aimed);
+        }
+    }
+
     pub(crate) fn next_round(&mut self) -> Round {
+        let has_done_its_duty = self.has_done_its_duty();
+        self.is_turn_of_situation = has_done_its_duty && !self.is_turn_of_situation;
+        let is_requested = !has_done_its_duty && !self.repertoire.first_situations.is_empty();
+        if (is_requested || self.is_turn_of_situation)
+            && let Some(mut moves) = self.agenda.next_moves()
+        {
+            // Some damage shows only once its node leads.
+            moves.extend(self.rounds.random_bool(0.3).then(|| self.busy_term()));
+            return Round { moves, opening: None };
+        }
+
         // A short walk has few rounds, so the openings take turns.
         if self.openings.is_empty() {
             self.draw_openings();
@@ -396,6 +441,7 @@ impl WalkPlan {
             .unwrap_or(self.shared);
         let mut candidates = self.members.clone();
         candidates.retain(|node| !self.protected.contains(node));
+        let needed = self.needed.take();
 
         self.shared = match connect {
             Connect::All => {
@@ -415,6 +461,10 @@ impl WalkPlan {
             }
         };
 
+        if let Some(needed) = needed {
+            candidates.retain(|node| *node != needed && (connect != Connect::WithLeader || *node != leader));
+            self.shared = needed;
+        }
         candidates.shuffle(&mut self.nodes);
         candidates.sort_by_key(|node| (!self.connected.contains(node), *node == self.shared, *node != leader));
         candidates.truncate((self.members.len() - 1) / 2);
@@ -553,6 +603,7 @@ mod tests {
                 hands_over: true,
                 wipes: true,
                 claimed: vec![FaultKind::WallJump],
+                ..Repertoire::default()
             };
             let moves = Vec::from_iter((0..7).flat_map(|_| offering.next_round().moves));
             let has = |group| {
@@ -588,6 +639,31 @@ mod tests {
             missing.retain(|name| opening.is_none_or(|(used, _)| used != *name));
         }
         assert_eq!(missing, [""; 0]);
+    }
+
+    #[test]
+    fn majority_after_an_interruption_needs_its_node() {
+        let situations = Vec::from_iter(Situation::all());
+        let repertoire = Repertoire {
+            first_situations: situations.clone(),
+            ..Repertoire::default()
+        };
+        let mut plan = WalkPlan::new(1, 0, (1..=3).map(NodeId).collect(), Vec::new(), repertoire);
+        let [leader, node, other] = [1, 2, 3].map(NodeId);
+
+        let mut cuts = std::collections::BTreeSet::new();
+        for situation in situations {
+            assert!(!plan.has_done_its_duty());
+            let moves = plan.next_round().moves;
+            let aimed = moves[0].interruption.expect("an interruption");
+            assert_eq!(aimed.situation, situation);
+
+            plan.advance(Connect::All, None);
+            plan.note_interruption(aimed, Some(node));
+            cuts.insert(plan.advance(moves[1].connect, Some(leader)));
+        }
+        assert_eq!(cuts, [vec![leader], vec![other]].into());
+        assert!(plan.has_done_its_duty());
     }
 
     #[test]

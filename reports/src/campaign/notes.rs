@@ -17,7 +17,22 @@ pub struct Notes {
     /// True if the cases are the strategies of a search, which differ in their names and not in their flags.
     pub(super) is_search: bool,
     /// The tests of a search, by what they did to the store and by their workload.
-    pub(super) grid: BTreeMap<String, BTreeMap<String, GridCell>>,
+    pub(super) grid: Grid,
+    /// The same, by the interruptions that they made and by the activities that those hit.
+    pub(super) situations: Grid,
+}
+
+/// Cells by the names of their row and their column.
+pub(super) type Grid = BTreeMap<String, BTreeMap<String, GridCell>>;
+
+fn add_tests(grid: &mut Grid, row: &str, column: &str, tests: u64, failing: u64) {
+    let cell = grid
+        .entry(row.to_owned())
+        .or_default()
+        .entry(column.to_owned())
+        .or_default();
+    cell.tests += tests;
+    cell.failing += failing;
 }
 
 /// The numbers of tests in one cell of the grid.
@@ -69,10 +84,12 @@ impl Notes {
 
     /// Adds tests to the grid of what was covered. A cell without tests shows a gap.
     pub fn add_coverage(&mut self, fault: &str, workload: &str, tests: u64, failing: u64) {
-        let row = self.grid.entry(fault.to_owned()).or_default();
-        let cell = row.entry(workload.to_owned()).or_default();
-        cell.tests += tests;
-        cell.failing += failing;
+        add_tests(&mut self.grid, fault, workload, tests, failing);
+    }
+
+    /// Adds tests to the grid of situations.
+    pub fn add_situation(&mut self, interruption: &str, activity: &str, tests: u64, failing: u64) {
+        add_tests(&mut self.situations, interruption, activity, tests, failing);
     }
 
     pub(super) fn lines_for_failure(&self, summary: &CampaignSummary, failure: &SeenFailure) -> Vec<String> {

@@ -65,7 +65,8 @@ pub fn page(summary: &CampaignSummary, notes: &Notes, dir: Option<&Path>) -> Str
         warnings => visible_lines(&notes.warnings),
         is_search => notes.is_search,
         up => dir.and_then(|dir| way_back::link(dir, SUMMARY_FILE, false)),
-        grid => coverage_grid_view(notes),
+        grid => grid_view(&notes.grid),
+        situations => grid_view(&notes.situations),
         sections => TemplateValue::from_iter(notes.sections.iter().map(|(heading, text)| {
             context! { heading => visible(heading), lines => visible_lines(text) }
         })),
@@ -80,19 +81,18 @@ pub fn page(summary: &CampaignSummary, notes: &Notes, dir: Option<&Path>) -> Str
     )
 }
 
-/// Returns the grid of a search, with a row for each group of faults and a column for each workload.
-fn coverage_grid_view(notes: &Notes) -> TemplateValue {
-    let workloads: BTreeSet<&String> = notes.grid.values().flat_map(BTreeMap::keys).collect();
-    let rows = notes.grid.iter().map(|(fault, row)| {
-        let cells = workloads.iter().map(|workload| {
-            let cell = row.get(*workload).copied().unwrap_or_default();
+fn grid_view(grid: &super::notes::Grid) -> TemplateValue {
+    let columns: BTreeSet<&String> = grid.values().flat_map(BTreeMap::keys).collect();
+    let rows = grid.iter().map(|(fault, row)| {
+        let cells = columns.iter().map(|column| {
+            let cell = row.get(*column).copied().unwrap_or_default();
             context! { tests => cell.tests, failing => cell.failing }
         });
         context! { name => visible(fault), cells => TemplateValue::from_iter(cells) }
     });
     context! {
         rows => TemplateValue::from_iter(rows),
-        workloads => TemplateValue::from_iter(workloads.iter().map(|name| visible(name))),
+        columns => TemplateValue::from_iter(columns.iter().map(|name| visible(name))),
     }
 }
 

@@ -65,7 +65,7 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
             self.pause = self.start(pause, self.cut_off()).await;
         }
         self.set_load(next.load);
-        self.link.orders().extend(burst);
+        self.link.add_orders(burst);
 
         if let Some(node) = restart
             && let Some(kill) = self.allowed_fault(FaultKind::Kill, &[node], &[&previous, &self.cut])
@@ -242,14 +242,13 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
 
     /// Returns `None` if the fault could not start.
     pub(super) async fn start(&mut self, fault: Fault, nodes: Vec<NodeId>) -> Option<FaultHandle> {
+        self.start_placed(PlacedFault::new(fault, nodes)).await
+    }
+
+    pub(super) async fn start_placed(&mut self, placed: PlacedFault) -> Option<FaultHandle> {
         self.driver.inner_steps += 1;
         let step = FaultRole::WalkMove.step(self.driver.inner_steps);
-        match self
-            .driver
-            .nemesis
-            .start(PlacedFault::new(fault, nodes).in_step(step))
-            .await
-        {
+        match self.driver.nemesis.start(placed.in_step(step)).await {
             Ok(handle) => Some(handle),
             Err(StartError { handle, .. }) => {
                 self.undo(&handle).await;

@@ -1,10 +1,13 @@
 //! Makes the moves of a [walk between majorities](crate::walk), at the pace of the store.
 
 mod faults;
+mod interrupt;
 mod operator;
 mod resume;
 mod single_links;
+mod stepping;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -20,7 +23,7 @@ use crate::wait::Watch;
 use crate::walk::plan::{Connect, Move, Repertoire, Round, SHORT_RUSH, Until, WalkPlan};
 use crate::walk::{Load, NODES_MIN, Order, WalkLink, is_walk};
 
-/// Short, because a move that follows an acknowledgment must come before the next message or sync.
+/// The interval for what sends no event. It is short, because a move must come before the next message or sync.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The shortest failover time. A store without a leader has none, and moves must still leave time for requests.
@@ -97,6 +100,8 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
             claimed: None,
             change: None,
             wiped: None,
+            brakes: stepping::Brakes::default(),
+            interrupted_operations: BTreeSet::new(),
             leader: None,
             leader_query_time: Duration::ZERO,
             failovers: Vec::new(),
@@ -159,6 +164,9 @@ struct Walker<'w, 'a, 't, E, T> {
     change: Option<FaultHandle>,
     /// The only node that may lose its data, since the walk cannot always see whether it has recovered it.
     wiped: Option<NodeId>,
+    brakes: stepping::Brakes,
+    /// The kinds of file operation under load at which an interruption has begun.
+    interrupted_operations: BTreeSet<String>,
     /// The connected node that was last seen to lead.
     leader: Option<NodeId>,
     /// The time that it usually takes to ask for the leader.
@@ -210,7 +218,7 @@ impl<'w, E: Env, T: Target> Walker<'w, '_, '_, E, T> {
                     self.link.result().openings.insert(name);
                 }
             }
-            if plan.has_used_all_openings() {
+            if plan.has_done_its_duty() {
                 self.deadline = self.planned_end;
             }
             rounds += 1;
@@ -241,6 +249,8 @@ impl<'w, E: Env, T: Target> Walker<'w, '_, '_, E, T> {
                 .copied()
                 .filter(|kind| is_possible(*kind))
                 .collect(),
+            situations: rules.situations.clone(),
+            first_situations: rules.first_situations.clone(),
         }
     }
 
@@ -273,11 +283,14 @@ impl<'w, E: Env, T: Target> Walker<'w, '_, '_, E, T> {
         self.find_leader().await;
     }
 
-    /// Returns false if the move has waited for a write in vain.
+    /// Returns false if the move has waited for a write or an activity in vain.
     async fn make_move(&mut self, plan: &mut WalkPlan, next: &Move) -> bool {
         self.moves += 1;
         self.remember(next);
         self.start_due_maintenance().await;
+        if let Some(aimed) = next.interruption {
+            return self.interrupt(plan, next, aimed).await;
+        }
 
         let known_leader = self.leader;
         let likely_leader = known_leader.unwrap_or(plan.shared_node());
@@ -502,7 +515,7 @@ impl<'w, E: Env, T: Target> Walker<'w, '_, '_, E, T> {
     }
 
     fn order(&self, order: Order) {
-        self.link.orders().push_back(order);
+        self.link.add_orders([order]);
     }
 
     /// The clients limit the time of each order.
@@ -527,6 +540,7 @@ impl<'w, E: Env, T: Target> Walker<'w, '_, '_, E, T> {
         Watch::new(self.driver.env, POLL_INTERVAL, move || {
             stop.load(Ordering::Relaxed) || has_failed || link.has_found_violation()
         })
+        .woken_by(link.store.events())
     }
 
     /// Returns a multiple of the failover time. That is the lower quartile, since returning nodes often force a second election.

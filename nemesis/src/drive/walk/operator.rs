@@ -149,7 +149,7 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
         }
     }
 
-    fn choose_operation(&self, plan: &mut WalkPlan, operation: Operation) -> Option<(Fault, NodeId)> {
+    pub(super) fn choose_operation(&self, plan: &mut WalkPlan, operation: Operation) -> Option<(Fault, NodeId)> {
         let spares = self.driver.nemesis.target.spares();
         let mut members = plan.targets(self.leader);
         let (operation, nodes) = match operation {

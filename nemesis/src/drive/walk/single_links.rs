@@ -77,7 +77,7 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
             .await;
     }
 
-    async fn start_on_link(&mut self, (from, to): Pair, effect: LinkEffect) -> Option<FaultHandle> {
+    pub(super) async fn start_on_link(&mut self, (from, to): Pair, effect: LinkEffect) -> Option<FaultHandle> {
         // The history names both ends, so neither may be excluded.
         for node in [from, to] {
             self.allowed_fault(FaultKind::LinkHold, &[node], &[])?;

@@ -38,6 +38,7 @@ use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty, Cause, harness_status};
 use tribunal_nemesis::OpenChange;
 use tribunal_nemesis::walk::plan::Move;
+use tribunal_nemesis::walk::situation::Situation;
 
 /// Observations of the runner that are not in the history.
 #[derive(Debug, Default)]
@@ -127,6 +128,8 @@ pub struct Observations {
     /// The latest moves of the walks, each with its time in the history.
     pub walk_moves: Vec<(u64, Move)>,
     pub walk_openings: Vec<String>,
+    /// The situations that the walk has reached.
+    pub situations: BTreeSet<Situation>,
     /// The history of the set beside the registers of a walk.
     pub set_history: Option<Vec<Event>>,
 }

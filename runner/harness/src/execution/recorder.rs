@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tribunal_checker::online::{Follow, Violation};
 use tribunal_env::Clock;
 use tribunal_history::fault::FaultRole;
@@ -48,6 +48,7 @@ struct SharedRecording {
     began: Duration,
     path: PathBuf,
     state: Mutex<RecordingState>,
+    changes: Notify,
 }
 
 #[derive(Default)]
@@ -168,6 +169,7 @@ impl Recorder {
                 began,
                 path,
                 state: Mutex::new(state),
+                changes: Notify::new(),
             }),
             client: 0,
         }
@@ -185,6 +187,7 @@ impl Recorder {
                 began: self.shared.began,
                 path: PathBuf::new(),
                 state: Mutex::new(state),
+                changes: Notify::new(),
             }),
             client: 0,
         }
@@ -260,6 +263,11 @@ impl Recorder {
     }
 
     /// Returns true if this node has ever acknowledged a write.
+    /// Returns what is notified when a write is acknowledged, or a node changes its state. It wakes one task.
+    pub(crate) fn changes(&self) -> &Notify {
+        &self.shared.changes
+    }
+
     pub(crate) fn has_acknowledged_on(&self, node: NodeId) -> bool {
         self.lock().acknowledged.contains_key(&node)
     }
@@ -416,6 +424,7 @@ impl WorkloadRecorder for Recorder {
         state.acknowledged_writes += 1;
         let latest = state.acknowledged.entry(node).or_default();
         *latest = began.max(*latest);
+        self.shared.changes.notify_one();
     }
 
     fn key_written(&self, node: NodeId, key: &str) {
@@ -500,6 +509,7 @@ impl ClusterRecorder for Recorder {
                 _ => recording.exited.remove(&node),
             };
         }
+        self.shared.changes.notify_one();
         self.record_event(|seq, time_ns, _| {
             Event::Node(NodeEvent {
                 seq,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tribunal_history::NodeId;
 use tribunal_nemesis::drive::{AdaptiveTiming, StoreObserver};
 use tribunal_world_process::Harness;
@@ -23,6 +24,8 @@ impl TimingBounds {
 pub(crate) struct RunObserver<'a> {
     pub recorder: &'a Recorder,
     pub progress: &'a dyn Progress,
+    /// A look costs nothing in virtual time, and the moments of the looks are part of what a seed does.
+    pub is_simulated: bool,
 }
 
 impl StoreObserver for RunObserver<'_> {
@@ -36,6 +39,10 @@ impl StoreObserver for RunObserver<'_> {
 
     fn is_starting(&self) -> bool {
         self.recorder.has_starting_node()
+    }
+
+    fn events(&self) -> Option<&Notify> {
+        (!self.is_simulated).then(|| self.recorder.changes())
     }
 
     fn notice(&self, text: &str) {

@@ -47,6 +47,9 @@ pub struct Course {
     /// The openings that its walk has completed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub walk_openings: Vec<String>,
+    /// The situations that its walk has reached.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub situations: Vec<String>,
     pub exits: Vec<NodeExit>,
     pub exceptions: Vec<SurvivedException>,
 }

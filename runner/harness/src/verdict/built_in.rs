@@ -75,6 +75,7 @@ built_in! {
     Audited: Coverage, "audited", "Every key was read on each upgraded node";
     WholeRun: Coverage, "whole-run", "The run reached its end";
     Triggers: Coverage, "triggers", "Triggers fired";
+    Interruptions: Coverage, "interruptions", "Activities were interrupted";
     CrashPoints: Coverage, "crash-points", "Crash points tried";
     Snapshots: Coverage, "snapshots", "Snapshots brought members up to date";
     VolatileDisk: Coverage, "volatile-disk", "The volatile disk was available";

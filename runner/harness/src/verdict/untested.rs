@@ -33,6 +33,7 @@ pub enum CoverageGap {
     Cases,
     Statuses,
     Replicas,
+    Interruptions,
 }
 
 impl CoverageGap {
@@ -61,6 +62,7 @@ impl CoverageGap {
             Self::Cases => (BuiltInProperty::Cases, "some cases"),
             Self::Statuses => (BuiltInProperty::Statuses, "the status of some nodes"),
             Self::Replicas => (BuiltInProperty::Replicas, "the replicas' data"),
+            Self::Interruptions => (BuiltInProperty::Interruptions, "some interruptions"),
         }
     }
 

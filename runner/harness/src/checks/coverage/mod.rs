@@ -4,7 +4,7 @@
 mod tests;
 pub mod upgrade;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tribunal_history::fault::FaultRole;
 use tribunal_history::report::{FaultSummary, LeaderSpan};
 use tribunal_history::text::listed;
 use tribunal_history::{FaultKind, Outcome, Schedule, Select, Step};
+use tribunal_nemesis::walk::situation::Situation;
 
 use super::activity::ClientActivity;
 use super::observations::Observations;
@@ -72,6 +73,7 @@ impl RunCoverage<'_> {
                 self.requested_faults_property(),
                 self.leader_change_property(),
                 self.power_failure_property(),
+                interruptions_property(&self.spec.nemesis.first_situations, &self.seen.situations),
             ]
             .into_iter()
             .flatten(),
@@ -390,6 +392,19 @@ pub fn may_be_a_log(path: &Path) -> bool {
     ["log", ".out", ".err", ".txt", "trace"]
         .iter()
         .any(|part| name.contains(part))
+}
+
+/// A walk rarely has time for all `requested` situations, so a pass needs only one of each activity.
+fn interruptions_property(requested: &[Situation], reached: &BTreeSet<Situation>) -> Option<Assessed> {
+    let missed = requested.iter().filter(|one| !reached.contains(one)).collect_vec();
+    let is_reached = |one: &Situation| reached.iter().any(|other| other.activity == one.activity);
+    let assessment = match missed[..] {
+        [] => Assessment::from_observation_count(reached.len(), counted(reached.len(), "situation")),
+        _ => Assessment::untested(format!("the walk has not reached {}", listed(&missed)))
+            .with_remedy("raise --time-limit; a snapshot also needs a store that takes them often")
+            .fail_if_required_and_untested(!requested.iter().all(is_reached)),
+    };
+    (!requested.is_empty()).then(|| BuiltInProperty::Interruptions.property(assessment))
 }
 
 /// Returns the properties for the disk and the network that a run does without. They are known before it starts.

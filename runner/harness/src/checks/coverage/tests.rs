@@ -120,7 +120,10 @@ fn requested_fault_must_take_effect_and_dropped_default_is_reported() {
         verdict(flags, machine, &[(KILL, 20)])
     };
     let named = (0, "under 1 fault; not tested: pause".to_owned());
-    assert_eq!(run("--time-limit=30s"), named);
+    assert_eq!(
+        run("--time-limit=30s"),
+        (0, "under 1 fault; not tested: majority-walk, pause".to_owned())
+    );
     assert_eq!(run("--nemesis=kill,pause --allow-untested=faults"), named);
     for (flags, expected) in [
         (
@@ -176,4 +179,17 @@ fn early_end_is_a_gap_unless_another_run_reaches_the_end() {
         sum.properties()[0].verdict()
     });
     assert_eq!(verdicts, [Outcome::Fail, Outcome::Pass]);
+}
+
+#[test]
+fn pass_needs_one_interruption_of_each_requested_activity() {
+    let named = |pattern| Situation::matching(pattern).expect("a valid name");
+    let requested = [named("snapshot:kill"), named("election:kill")].concat();
+    let after = |reached: &[Situation]| interruptions_property(&requested, &reached.iter().copied().collect());
+
+    let cases = [&requested[..], &requested[..3]].map(|reached| after(reached).expect("a property"));
+    BuiltInProperty::Interruptions.assert_expected_outcomes(cases.clone());
+    assert_eq!(cases[1].verdict(), Outcome::Fail);
+    assert_eq!(after(&requested[2..4]).map(|one| one.verdict()), Some(Outcome::Vacuous));
+    assert!(interruptions_property(&[], &BTreeSet::new()).is_none());
 }

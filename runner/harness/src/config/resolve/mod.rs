@@ -11,6 +11,7 @@ mod nemesis;
 pub mod partial_partitions;
 mod quorum;
 mod rejected;
+mod situations;
 pub mod slow_links;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -232,6 +233,7 @@ pub(crate) fn resolve(
     if spec.config.final_restart {
         spec.available(Feature::FinalRestart)?;
     }
+    situations::resolve(&mut spec)?;
     spec.clients.pile_ups = resolve_pile_up_clients(&spec);
     spec.clients.reads_followers = spec.takes_extra_clients()
         && spec.cluster.nodes > 1

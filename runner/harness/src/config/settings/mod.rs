@@ -108,7 +108,7 @@ pub struct RunConfig {
     pub op_timeout: Option<Duration>,
     /// Faults to inject, such as `kill,partition`, `all` or `none`; see `tribunal list faults`
     ///
-    /// It can also name one sequence. The default is kills, pauses and isolations, and without --time-limit, `majority-walk`.
+    /// It can also name one sequence. The default is kills, pauses and isolations, followed by `majority-walk`.
     /// A system file adds link delays and its own faults.
     #[arg(help_heading = FAULTS, long, value_name = "FAULTS")]
     pub nemesis: Option<String>,
@@ -132,6 +132,9 @@ pub struct RunConfig {
     #[arg(help_heading = FAULTS, long, value_delimiter = '\n', value_name = "TRIGGER")]
     #[serde(serialize_with = "serialize_as_lines")]
     pub trigger: Vec<String>,
+    /// What the walk interrupts first, as in `snapshot`, `election:kill` or `handover:pause:peer`
+    #[arg(help_heading = FAULTS, hide_short_help = true, long, value_delimiter = ',', value_name = "SITUATIONS")]
+    pub interrupt: Vec<String>,
     /// Kill and restart all nodes at the end, and read again
     #[arg(help_heading = FAULTS, hide_short_help = true, long)]
     pub final_restart: bool,

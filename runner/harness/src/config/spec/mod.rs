@@ -25,6 +25,7 @@ use crate::config::extensions::Extensions;
 use crate::config::nemesis::trigger_set::{KILL, TriggerSet};
 use crate::config::{Check, ClientFactory, Entries, Fault, RunConfig};
 use tribunal_nemesis::walk::plan::Move;
+use tribunal_nemesis::walk::situation::Situation;
 
 /// A run with every name looked up and every default filled in.
 #[derive(Clone)]
@@ -128,6 +129,8 @@ pub struct NemesisSpec {
     pub sequence: Option<DrawnSequence>,
     /// The moves of each round of a walk. If there are none, the seed chooses them.
     pub walk_moves: Vec<Move>,
+    /// The situations that a walk begins with.
+    pub first_situations: Vec<Situation>,
     pub triggers: TriggerSet,
     /// Present if the faults wait for the store, which extends the time limit.
     pub adaptive_timing: Option<TimingBounds>,
@@ -430,6 +433,7 @@ impl NemesisSpec {
             exclusions: Vec::new(),
             sequence: None,
             walk_moves: Vec::new(),
+            first_situations: Vec::new(),
             triggers: TriggerSet::default(),
             adaptive_timing: None,
         }

@@ -170,6 +170,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         }
 
         seen.walk_moves = self.moves_in_history_time(&walk);
+        seen.situations = walk.situations;
         seen.walk_openings = walk.openings.iter().map(ToString::to_string).collect();
     }
 

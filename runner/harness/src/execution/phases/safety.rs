@@ -12,6 +12,7 @@ use tribunal_nemesis::walk::{WalkLink, WalkResult};
 use tribunal_nemesis::{Nemesis, Target as _};
 use tribunal_world::World;
 
+use super::walk::ClusterControl;
 use super::{PhaseRunner, RunNemesis, RunWorker, UsedKeys, join_tasks};
 use crate::checks::coverage::upgrade::Rollout;
 use crate::checks::follower_reads::FollowerReads;
@@ -81,11 +82,11 @@ impl<W: World> PhaseRunner<'_, W> {
         let readers = self.start_follower_readers(&workload_done);
 
         let mut nemesis = Nemesis::new(self.world.env().clone(), self.world.target(), self.recorder.clone());
-        let observer = RunObserver {
-            recorder: self.recorder,
-            progress: self.progress,
-        };
-        let link = WalkLink::new(&observer, self.walk_rules(&nemesis.target));
+        let observer = self.observer();
+        let walked = self.cluster.filter(|_| self.spec.has_walk());
+        let control = walked.map(|cluster| ClusterControl::new(cluster, self.spec.can_watch_disks()));
+        let link = WalkLink::new(&observer, self.walk_rules(&nemesis.target))
+            .with_control(control.as_ref().map(|control| control as _));
         let faults_and_workload = async {
             let nemesis_result = match &is_over {
                 Some(is_over) => self.run_adaptive_nemesis(&mut nemesis, schedule, &link, is_over).await,
@@ -153,6 +154,14 @@ impl<W: World> PhaseRunner<'_, W> {
         }
     }
 
+    fn observer(&self) -> RunObserver<'_> {
+        RunObserver {
+            recorder: self.recorder,
+            progress: self.progress,
+            is_simulated: self.spec.kind.is_simulated(),
+        }
+    }
+
     /// Follows the schedule at the pace of the store, and sets `is_over` at the extended time limit.
     async fn run_adaptive_nemesis(
         &self,
@@ -162,8 +171,6 @@ impl<W: World> PhaseRunner<'_, W> {
         is_over: &AtomicBool,
     ) -> NemesisResult {
         let env = self.world.env();
-        let recorder = self.recorder;
-        let progress = self.progress;
         let began = env.clock().monotonic();
         let limit = self.spec.time_limit;
 
@@ -171,7 +178,7 @@ impl<W: World> PhaseRunner<'_, W> {
         let end = OnceLock::new();
 
         let drive = async {
-            let observer = RunObserver { recorder, progress };
+            let observer = self.observer();
             let mut timing = self
                 .spec
                 .nemesis

@@ -67,6 +67,7 @@ pub(crate) fn evaluate_run(
         course: Course {
             is_cut_short: seen.is_cut_short,
             has_final_restart: seen.has_final_restart,
+            situations: seen.situations.iter().map(ToString::to_string).collect(),
             walk_openings: seen.walk_openings.clone(),
             exits: seen.exits.clone(),
             exceptions: Vec::new(),

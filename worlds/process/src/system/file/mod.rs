@@ -277,7 +277,7 @@ impl SystemFile {
     }
 
     /// Returns true if the nodes run on SSH hosts or in containers, and not directly on this machine.
-    pub(crate) fn has_other_hosts(&self) -> bool {
+    pub fn has_other_hosts(&self) -> bool {
         self.ssh.is_some() || self.compose.is_some()
     }
 

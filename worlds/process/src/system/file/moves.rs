@@ -4,7 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tribunal_history::{FaultKind, Record};
 use tribunal_nemesis::walk::Load;
-use tribunal_nemesis::walk::plan::{Connect, Move, Operation, Until};
+use tribunal_nemesis::walk::plan::{Connect, Interruption, Moment, Move, Operation, Until};
+use tribunal_nemesis::walk::situation::SituationError;
 
 /// The limits of a move's times, in failovers, and of its burst. They are far above what a walk chooses.
 const FAILOVERS_MAX: f64 = 100.0;
@@ -29,7 +30,7 @@ pub struct MoveTable {
     /// They are also paused. Default: false.
     #[serde(default, skip_serializing_if = "is_default")]
     pause: bool,
-    /// The shared node restarts between the two majorities. Default: false.
+    /// The shared node restarts between the two majorities. With `interrupt`, a restart causes the activity. Default: false.
     #[serde(default, skip_serializing_if = "is_default")]
     restart: bool,
     /// A fault on the links of the shared node: `link-delay`, `link-reorder` or `link-loss`. Default: none.
@@ -42,6 +43,18 @@ pub struct MoveTable {
     /// What an operator does: `join`, `leave`, `replace`, `hand-over` the leadership, or `wipe` a disk. Default: nothing.
     #[serde(default, skip_serializing_if = "is_default")]
     operator: Option<Operator>,
+    /// A situation, such as `snapshot:kill:node`. Its fault lasts for `linger`, and the next move needs its node. Default: none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    interrupt: Option<String>,
+    /// The fault comes `during` the activity, just `after` it, or `before` it is requested. Default: `during`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    moment: Timing,
+    /// The number of kinds of file operation that pass before the fault. A burst of traffic counts as two. Default: 0.
+    #[serde(default, skip_serializing_if = "is_default")]
+    steps: u32,
+    /// The links step the node, even if its disk could. Default: false.
+    #[serde(default, skip_serializing_if = "is_default")]
+    step_links: bool,
     /// How long the leader's links fail briefly, each on its own. Default: 0.
     #[serde(default, skip_serializing_if = "is_default")]
     flicker: f64,
@@ -108,17 +121,30 @@ words!(Claimed for FaultKind: ClockDrift = FaultKind::ClockDrift, ClockJump = Fa
 words!(Operator for Operation: Replace = Operation::Replace, Join = Operation::Join, Leave = Operation::Leave,
     HandOver = Operation::HandOver, Wipe = Operation::Wipe);
 words!(Requests for Load: Mixed = Load::Mixed, Reads = Load::Reads, Probes = Load::Probes, Quiet = Load::Quiet);
+words!(Timing for Moment: During = Moment::During, After = Moment::After, Before = Moment::Before);
 words!(Awaited for Until: Write = Until::Write, Election = Until::Election, Nothing = Until::Time);
 
-/// A move with a number out of range.
+/// A mistake in a move.
 #[derive(Debug, thiserror::Error)]
-#[error("`flicker`, `linger` and `rush` must be from 0 to {FAILOVERS_MAX}, and `burst` at most {BURST_MAX}")]
-pub struct MoveError;
+pub enum MoveError {
+    /// A number is out of range.
+    #[error(
+        "`flicker`, `linger` and `rush` must be from 0 to {FAILOVERS_MAX}, and `burst` and `steps` at most {BURST_MAX}"
+    )]
+    Range,
+    /// A key would have no effect.
+    #[error("`moment`, `steps` and `step_links` need `interrupt`")]
+    NoSituation,
+    /// `interrupt` names no situation.
+    #[error("`interrupt`: {0}")]
+    Situation(#[from] SituationError),
+}
 
 impl MoveTable {
     /// Describes a move, with its times rounded.
     pub fn new(one: &Move) -> Self {
         let rounded = |failovers: f64| (failovers * 100.0).round() / 100.0;
+        let aimed = one.interruption;
         Self {
             connect: Connection::of(one.connect),
             cut: Cut::of(one.cut),
@@ -128,7 +154,11 @@ impl MoveTable {
             fault: one.claimed.map(Claimed::of),
             operator: one.operation.map(Operator::of),
             flicker: rounded(one.flicker),
-            restart: one.restarts,
+            interrupt: aimed.map(|aimed| aimed.situation.to_string()),
+            moment: aimed.map(|aimed| Timing::of(aimed.moment)).unwrap_or_default(),
+            steps: aimed.map_or(0, |aimed| aimed.steps),
+            step_links: aimed.is_some_and(|aimed| aimed.steps_links),
+            restart: aimed.map_or(one.restarts, |aimed| aimed.restarts),
             links: one.impairment.map(Impairment::of),
             burst: one.burst,
             load: Requests::of(one.load),
@@ -138,11 +168,15 @@ impl MoveTable {
         }
     }
 
-    /// Returns the move, if its numbers are in range.
+    /// Returns the move, if it is valid.
     pub fn to_move(&self) -> Result<Move, MoveError> {
         let is_time = |failovers: &f64| (0.0..=FAILOVERS_MAX).contains(failovers);
-        if ![self.flicker, self.linger, self.rush].iter().all(is_time) || self.burst > BURST_MAX {
-            return Err(MoveError);
+        if ![self.flicker, self.linger, self.rush].iter().all(is_time) || self.burst.max(self.steps) > BURST_MAX {
+            return Err(MoveError::Range);
+        }
+
+        if self.interrupt.is_none() && (self.moment != Timing::During || self.steps > 0 || self.step_links) {
+            return Err(MoveError::NoSituation);
         }
 
         let mut one = Move::new(self.connect.value());
@@ -153,7 +187,15 @@ impl MoveTable {
         one.claimed = self.fault.map(Claimed::value);
         one.operation = self.operator.map(Operator::value);
         one.flicker = self.flicker;
-        one.restarts = self.restart;
+        one.restarts = self.restart && self.interrupt.is_none();
+        let situation = self.interrupt.as_deref().map(str::parse).transpose()?;
+        one.interruption = situation.map(|situation| Interruption {
+            situation,
+            moment: self.moment.value(),
+            steps: self.steps,
+            steps_links: self.step_links,
+            restarts: self.restart,
+        });
         one.impairment = self.links.map(Impairment::value);
         one.burst = self.burst;
         one.load = self.load.value();
@@ -205,5 +247,6 @@ impl MadeMoves {
 
 impl Record for MadeMoves {
     const FORMAT: &'static str = "tribunal-walk";
-    const VERSION: u32 = 1;
+    const VERSION: u32 = 2;
+    const VERSION_MIN: u32 = 1;
 }

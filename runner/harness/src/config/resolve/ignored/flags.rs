@@ -47,7 +47,7 @@ pub(super) const CRASH_TEST_RULES: &[FlagRule] = &[
         reason: "a crash test does not check availability; --liveness-bound limits each recovery",
     },
     IgnoreRule {
-        settings: "nemesis-interval fault-timing overlap upgrade-to",
+        settings: "nemesis-interval fault-timing overlap upgrade-to interrupt",
         when: |_, _| true,
         reason: "a crash test chooses its own faults",
     },
@@ -74,6 +74,11 @@ pub(super) const FAULT_RULES: &[FlagRule] = &[
         settings: "nemesis-interval fault-timing overlap exclude",
         when: |spec, _| !has_faults(spec),
         reason: "the test injects no faults",
+    },
+    IgnoreRule {
+        settings: "interrupt",
+        when: |spec, _| !spec.has_walk() || !spec.nemesis.walk_moves.is_empty(),
+        reason: "it applies to a walk that chooses its own moves; use --nemesis majority-walk",
     },
     IgnoreRule {
         settings: "nemesis-interval overlap",

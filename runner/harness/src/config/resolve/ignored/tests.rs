@@ -73,7 +73,8 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
     ),
     (
         "sequence.*.moves.",
-        "connect cut one_way staggered fault operator flicker pause restart links burst load until linger rush",
+        "connect cut one_way staggered fault operator flicker pause restart links burst load until linger rush interrupt \
+         moment steps step_links",
     ),
     ("search.", "vary maintenance"),
     (
@@ -114,6 +115,7 @@ const FLAG_CASES: &str = "
     --nemesis-interval=1s | etcd --nemesis=majority-walk | etcd
     --exclude=all | etcd --crash-test --nodes=1 | etcd
     --exclude=all | local --nemesis=steps | local
+    --interrupt=recovery | etcd --nemesis=kill | etcd --nemesis=majority-walk
     --snapshot-count=5 | local | etcd
     --election-timeout=2s | local --nemesis=none | local
     --disk=real | etcd --nemesis=disk-full | etcd

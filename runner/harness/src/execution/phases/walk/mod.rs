@@ -3,6 +3,7 @@
 //! Ordinary clients spend most of a walk waiting for a node that is cut off. These send each request at its time instead,
 //! on a connection of its own if necessary. Most writes go to a fresh key, so that no later write can hide their loss.
 
+mod control;
 mod final_reads;
 mod keys;
 mod pool;
@@ -21,10 +22,12 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_env::{AsyncRuntime as _, Env, Purpose, Stream};
 use tribunal_history::NodeId;
 use tribunal_history::time::moment;
+use tribunal_nemesis::walk::situation::Situation;
 use tribunal_nemesis::walk::{Load, Order, WalkLink, WalkResult, WalkRules};
 use tribunal_nemesis::{Target as _, Waited};
 use tribunal_world::{TaskLost, World};
 
+pub(super) use self::control::ClusterControl;
 use self::keys::FreshKeys;
 use self::pool::{Change, ClientPool, Finished, Request, RequestKind};
 use self::set::SetClients;
@@ -39,7 +42,7 @@ use crate::support::nanos;
 use crate::support::waiting::unless_stopped;
 use tribunal_nemesis::walk::plan::Move;
 
-/// Interval between two checks for orders during a walk.
+/// The shortest sleep of the clients.
 const TICK: Duration = Duration::from_millis(2);
 
 /// The rate of the walk's requests, as a share of the run's, and the same in a rush.
@@ -95,6 +98,11 @@ impl<W: World> PhaseRunner<'_, W> {
         rules.may_wipe = rules.may_operate && spec.checks.extensions.search.tolerates_data_loss;
         rules.upgrades = spec.cluster.upgrade_to.is_some();
         rules.claimed = spec.faults_claimed_for_walk();
+        if spec.has_walk() && self.cluster.is_some() {
+            let is_fair = |one: &Situation| rules.may_operate || !one.activity.is_requested();
+            rules.situations = spec.situations().into_iter().filter(is_fair).collect();
+            rules.first_situations = spec.nemesis.first_situations.iter().copied().filter(is_fair).collect();
+        }
         rules.moves.clone_from(&spec.nemesis.walk_moves);
         rules
     }
@@ -178,7 +186,10 @@ impl<W: World> PhaseRunner<'_, W> {
             }
             is_quiet.store(clients.pauses_ordinary_clients(), Ordering::Relaxed);
             clients.send_due_requests();
-            clients.tick().await;
+            match self.spec.kind.is_simulated() {
+                true => clients.tick().await,
+                false => _ = select(pin!(clients.tick()), pin!(link.next_order())).await,
+            }
         }
 
         let (mut sampled_keys, mut other_keys) = clients.keys.sample_and_rest();
@@ -481,9 +492,15 @@ impl<W: World> WalkClients<'_, W> {
         run.workload_watch().every(TICK).retry(bound, attempt).await
     }
 
-    /// Lets some time pass, and takes in the requests that have ended.
+    /// Waits until the next request is due, and takes in the requests that have ended.
     async fn tick(&mut self) {
-        <W::Env as Env>::Runtime::sleep(if self.load.is_some() { TICK } else { POLL_INTERVAL }).await;
+        let time = match self.load {
+            // The moments of the ticks are part of what a seed does.
+            Some(_) if self.run.spec.kind.is_simulated() => TICK,
+            Some(Load::Quiet) | None => POLL_INTERVAL,
+            Some(_) => self.next_request.saturating_sub(self.now()).clamp(TICK, POLL_INTERVAL),
+        };
+        <W::Env as Env>::Runtime::sleep(time).await;
         self.take_finished();
     }
 

@@ -1,0 +1,126 @@
+//! A walk interrupts activities, and counts only those that it has seen.
+#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::Value;
+use tempfile::TempDir;
+use tribunal_history::{Record as _, Report};
+
+use crate::reference_store::{copy_store, edit_system_file, python, tribunal};
+use crate::support::{program, skip};
+
+const RUN: &str = "run --rate 100 --concurrency 1n --seed 1 --no-sensitivity --min-ok 1 --nemesis majority-walk \
+                   --fault-timing adaptive --disk volatile --fail-fast";
+
+/// Returns a reference store that changes its members under faults.
+fn store() -> Option<TempDir> {
+    if let Err(reason) = tribunal_world_process::try_own_disks(program().as_ref()) {
+        skip(&reason);
+        return None;
+    }
+    let dir = copy_store("search.tolerates.member_changes = true")?;
+    let members = include_str!("reference_store/membership.toml").replace("python3", &python()?);
+    edit_system_file(
+        dir.path(),
+        "[fault.compact-now]",
+        &format!("{members}\n[fault.compact-now]"),
+    );
+    Some(dir)
+}
+
+fn read_json(path: &Path) -> Value {
+    serde_json::from_slice(&fs::read(path).expect("a file")).expect("JSON")
+}
+
+#[test]
+fn correct_store_survives_a_power_failure_in_each_activity() {
+    let Some(dir) = store() else { return };
+    let activities = [
+        "snapshot",
+        "election",
+        "member-change",
+        "catch-up",
+        "recovery",
+        "file-operation",
+    ];
+    let situations = activities.map(|activity| format!("{activity}:kill:node"));
+    let flags = format!("--time-limit 40s --interrupt {}", situations.join(","));
+    tribunal(
+        dir.path(),
+        0,
+        &format!("{RUN} --system store.toml:snapshot_every=4 {flags}"),
+    );
+
+    let run = dir.path().join("runs/run/latest");
+    let reached = &read_json(&run.join("results.json"))["course"]["situations"];
+    let report = Report::load(&run.join("report.json")).expect("a report");
+    for (activity, situation) in activities.iter().zip(situations) {
+        assert!(
+            reached.as_array().expect("a list").contains(&situation.into()),
+            "{reached}"
+        );
+        let mut kills = report.faults.iter().filter(|fault| fault.effective);
+        assert!(
+            kills.any(|fault| fault.detail.contains(&format!("the {activity} of n"))),
+            "{activity}"
+        );
+    }
+}
+
+#[test]
+fn store_without_snapshots_does_not_pass_their_interruption() {
+    let Some(dir) = store() else { return };
+    let flags = "--system store.toml:snapshot_every=100000 --time-limit 6s --interrupt snapshot:kill:node";
+    let out = tribunal(dir.path(), 3, &format!("{RUN} {flags}"));
+    assert!(out.contains("has not reached snapshot:kill:node"), "{out}");
+}
+
+#[test]
+fn interrupted_installation_shows_a_file_that_is_deleted_before_its_replacement_exists() {
+    let Some(dir) = store() else { return };
+    let moves = (0..10).map(|steps| {
+        format!(
+            "{{ connect = 'all', interrupt = 'snapshot:kill:node', steps = {steps} }}, {{ connect = 'with-leader' }}"
+        )
+    });
+    let moves = Vec::from_iter(moves).join(", ");
+    let sequence = format!("rest = '1h'\nsteps = [{{ fault = 'majority-walk', for = '2m' }}]\nmoves = [{moves}]");
+    fs::write(dir.path().join("moves.toml"), sequence).expect("written");
+
+    let run = RUN.replace("majority-walk", "moves.toml");
+    let system = "store.toml:snapshot_every=4,bug=delete-then-rename";
+    tribunal(dir.path(), 1, &format!("{run} --system {system} --time-limit 125s"));
+}
+
+#[test]
+fn situation_that_the_system_rules_out_is_rejected_with_its_setting() {
+    let Some(dir) = copy_store("") else { return };
+    for (name, remedy) in [
+        ("handover", "declare `[fault.transfer-leader]`"),
+        ("member-change:kill", "search.tolerates.member_changes"),
+        ("snapshots", "did you mean \"snapshot\""),
+    ] {
+        let mut command = std::process::Command::new(program());
+        command.args(["run", "--system", "store.toml", "--interrupt", name]);
+        let output = command.current_dir(dir.path()).output().expect("the binary runs");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(64) && error.contains(remedy), "{error}");
+    }
+}
+
+#[test]
+#[ignore = "full tier: a search of eight minutes"]
+fn search_observes_every_situation_that_the_file_allows() {
+    let Some(dir) = store() else { return };
+    let search =
+        "search --system store.toml --nemesis majority-walk --workload register --seed 1 --budget 8m --out found";
+    let out = tribunal(dir.path(), 0, &format!("{search} -v"));
+
+    let summary = read_json(&dir.path().join("found/summary.json"));
+    let properties = summary["properties"].as_array().expect("a list");
+    let property = properties.iter().find(|one| one["id"] == "interruptions");
+    assert_eq!(property.expect("a property")["detail"], "72 situations", "{out}");
+    assert!(out.contains("interruptions of handover: declare"), "{out}");
+}
