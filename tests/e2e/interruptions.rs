@@ -80,18 +80,23 @@ fn store_without_snapshots_does_not_pass_their_interruption() {
 #[test]
 fn interrupted_installation_shows_a_file_that_is_deleted_before_its_replacement_exists() {
     let Some(dir) = store() else { return };
-    let moves = (0..10).map(|steps| {
+    let moves = (5..10).map(|steps| {
         format!(
-            "{{ connect = 'all', interrupt = 'snapshot:kill:node', steps = {steps} }}, {{ connect = 'with-leader' }}"
+            "{{ connect = 'all', interrupt = 'snapshot:kill:node', restart = true, steps = {steps} }}, {{ connect = 'with-leader' }}"
         )
     });
     let moves = Vec::from_iter(moves).join(", ");
     let sequence = format!("rest = '1h'\nsteps = [{{ fault = 'majority-walk', for = '2m' }}]\nmoves = [{moves}]");
     fs::write(dir.path().join("moves.toml"), sequence).expect("written");
 
-    let run = RUN.replace("majority-walk", "moves.toml");
+    // A power failure may undo the deletion, which is not synced.
+    let run = RUN.replace("majority-walk", "moves.toml").replace("volatile", "real");
     let system = "store.toml:snapshot_every=4,bug=delete-then-rename";
-    tribunal(dir.path(), 1, &format!("{run} --system {system} --time-limit 125s"));
+    let out = tribunal(dir.path(), 1, &format!("{run} --system {system} --time-limit 125s"));
+    assert!(
+        out.contains("entries are missing between the snapshot and the log"),
+        "{out}"
+    );
 }
 
 #[test]

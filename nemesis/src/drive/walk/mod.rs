@@ -289,7 +289,8 @@ impl<'w, E: Env, T: Target> Walker<'w, '_, '_, E, T> {
         self.remember(next);
         self.start_due_maintenance().await;
         if let Some(aimed) = next.interruption {
-            return self.interrupt(plan, next, aimed).await;
+            // Written moves go on after a miss, or their round would never get past it.
+            return self.interrupt(plan, next, aimed).await || !self.link.rules.moves.is_empty();
         }
 
         let known_leader = self.leader;
