@@ -82,8 +82,12 @@ impl Coverage {
 
     /// Returns a key that is lower the more rarely tests had an ingredient, or have missed it.
     pub(crate) fn tries(&self, ingredient: &Ingredient) -> u32 {
-        let hits = self.pairs.get(&(ingredient.clone(), ingredient.clone()));
-        hits.unwrap_or(&0) * MISSES_MAX + self.misses.get(ingredient).unwrap_or(&0)
+        self.tests_with(ingredient) * MISSES_MAX + self.misses.get(ingredient).unwrap_or(&0)
+    }
+
+    pub(crate) fn tests_with(&self, ingredient: &Ingredient) -> u32 {
+        let pair = (ingredient.clone(), ingredient.clone());
+        self.pairs.get(&pair).copied().unwrap_or(0)
     }
 
     pub(crate) fn has_pair(&self, one: &Ingredient, other: &Ingredient) -> bool {

@@ -28,6 +28,9 @@ const BROAD_TIME_LIMIT: Duration = Duration::from_secs(24);
 /// The first walk finds most bugs, so it gets more time.
 const FIRST_WALK_TIME_LIMIT: Duration = Duration::from_secs(34);
 
+/// The number of walks before one begins with interruptions. Their ordinary moves find most consensus bugs.
+const PLAIN_WALKS: u32 = 2;
+
 /// Largest number of faults in a test that covers new ones, the time for each, and the time before and after them.
 const NEW_FAULTS_MAX: usize = 16;
 const TIME_PER_FAULT: Duration = Duration::from_secs(2);
@@ -208,10 +211,16 @@ impl<'a> Draw<'a> {
         self.set_disk(loses_power);
         self.frequent_snapshots();
 
-        // The first walk tests the system as its file describes it.
-        if !is_first || !space.base.interrupt.is_empty() {
+        let walks = self.aim.coverage.tests_with(&Ingredient::Fault(walk::NAME.to_owned()));
+        let lacks_moves = self
+            .chosen
+            .iter()
+            .any(|one| matches!(one, Ingredient::Move(_)) && self.is_due(one));
+        if walks >= PLAIN_WALKS && !lacks_moves || !space.base.interrupt.is_empty() {
             self.interruptions();
         }
+
+        // The first walk tests the system as its file describes it.
         if !is_first {
             self.settings(0.75);
 

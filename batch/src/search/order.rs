@@ -254,13 +254,17 @@ impl TestScheduler {
             let turns = self.turns[*case];
 
             let count = |is_wanted: fn(&Coverage, &Ingredient) -> bool| {
-                // The situations are many, and must not keep the other ingredients waiting.
+                // The situations are many, so together they weigh less than any other ingredient.
                 let wanted = chosen.iter().filter(|one| is_wanted(aim.coverage, one));
                 let (situations, others): (Vec<_>, Vec<_>) = wanted.partition(|one| one.situation().is_some());
-                others.len() * 2 + situations.len().min(1)
+                (others.len(), !situations.is_empty())
             };
             let has_baseline = !aim.coverage.inherited().is_empty();
-            let new = if has_baseline { count(Coverage::is_new) } else { 0 };
+            let new = if has_baseline {
+                count(Coverage::is_new)
+            } else {
+                (0, false)
+            };
             let due = count(Coverage::is_due);
 
             let overdue_after = match (&strategy.faults, turns) {
@@ -272,8 +276,9 @@ impl TestScheduler {
                 (FaultChoice::HeavyLoad(_), 0) => Some(HEAVY_LOAD_AFTER),
                 _ => None,
             };
+            let (others_due, _) = due;
             let urgency = overdue_after
-                .filter(|after| due > 0 && *after <= tests)
+                .filter(|after| others_due > 0 && *after <= tests)
                 .map(std::cmp::Reverse);
             let is_due_fault = |one: &Ingredient| matches!(one, Ingredient::Fault(_)) && aim.coverage.is_due(one);
             let is_broad = matches!(strategy.faults, FaultChoice::Mixed) && chosen.iter().any(is_due_fault);
