@@ -83,6 +83,7 @@ fn under_docker_the_next_run_or_doctor_removes_abandoned_containers() {
 }
 
 #[test]
+#[ignore = "full tier: many starts of containers"]
 fn under_docker_invalid_config_is_rejected_before_start() {
     scenario("docker", "rejected");
 }

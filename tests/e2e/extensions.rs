@@ -76,6 +76,7 @@ fn fenced_stream_example_passes_and_its_bug_is_found() {
 }
 
 #[test]
+#[ignore = "full tier: many runs"]
 fn broken_custom_check_is_harness_error() {
     if !is_installed("python3") {
         return;

@@ -109,6 +109,7 @@ fn an_image_runs_with_its_own_settings() {
 }
 
 #[test]
+#[ignore = "full tier: a further cluster from an image"]
 fn volumes_and_the_working_directory_outlast_a_kill() {
     scenario("lasting_files");
 }

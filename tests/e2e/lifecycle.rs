@@ -96,6 +96,7 @@ fn clients_find_leader_without_leader_command() {
 }
 
 #[test]
+#[ignore = "full tier: many starts"]
 fn a_failed_start_shows_its_cause() {
     for (from, to, expected) in [
         ("mkdir {data}/db", "mkdir {data}/no/db", "no/db"),

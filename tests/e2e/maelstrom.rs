@@ -291,6 +291,7 @@ fn misbehaving(lines: &str) -> (i32, Report) {
 }
 
 #[test]
+#[ignore = "full tier: many runs"]
 fn node_misbehavior_is_contained_and_reported() {
     let (code, report) = misbehaving("read -r line; echo 'it fell over' >&2; exit 3");
     let (verdict, said) = detail(&report, "no-crash");

@@ -55,6 +55,7 @@ fn assert_is_drawn(report: &Report, property: &str, dir: &Path) {
 }
 
 #[test]
+#[ignore = "full tier: several probes of the quorum"]
 fn probes_catch_bundled_defects_without_evidence() {
     let Some(dir) = store_with_disks("") else { return };
     for (defect, words) in [
@@ -93,6 +94,7 @@ fn pass_states_the_promise_that_was_probed_and_counts_its_operations() {
 }
 
 #[test]
+#[ignore = "full tier: several probes of the quorum"]
 fn only_the_declared_promise_is_checked() {
     let command = "quorum --silence 1s --system store.toml:bug=leader-counts-unsynced";
     let Some(dir) = store_with_disks("quorum = 'replicated'") else {
@@ -161,6 +163,7 @@ fn run_probes_a_store_without_a_leader_command() {
 }
 
 #[test]
+#[ignore = "full tier: several probes of the quorum"]
 fn each_kind_of_write_is_probed() {
     let Some(dir) = store_with_disks("") else { return };
     // An entry that commits alone also commits the earlier ones, so any of their writes may be acknowledged first.

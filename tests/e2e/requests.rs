@@ -51,6 +51,7 @@ fn simulated_requests_find_planted_bugs_without_false_alarms() {
 }
 
 #[test]
+#[ignore = "full tier: many simulations"]
 fn simulated_watches_and_locks_find_bugs_without_false_alarms() {
     let none: Vec<u64> = Vec::new();
     for workload in ["watch", "kubernetes", "lock", "lease"] {

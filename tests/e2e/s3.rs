@@ -139,6 +139,7 @@ fn ignored_preconditions_are_violation_unless_disabled() {
 }
 
 #[test]
+#[ignore = "full tier: many runs"]
 fn wrong_conditional_request_result_is_violation() {
     for (mode, property) in [
         ("never-matches", "conditions"),

@@ -148,6 +148,7 @@ fn every_command_reports_a_setup_error() {
 }
 
 #[test]
+#[ignore = "full tier: runs every command"]
 fn each_command_opens_the_system_file_once() {
     let varied =
         "options.size = { default = '1', values = ['1', '2'] }\nsearch.vary = ['size']\nname = 'toy-{option.size}'\n";

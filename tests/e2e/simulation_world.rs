@@ -213,6 +213,7 @@ fn passing_sweep_summary(flags: &[&str]) -> SweepSummary {
 /// Nothing is lost while members are added and removed under other faults, disks lie, and their nodes are replaced. The
 /// sweep is short and has only such faults.
 #[test]
+#[ignore = "full tier: many simulations"]
 fn simulation_adds_and_removes_members() {
     let summary = passing_sweep_summary(&[
         "--seeds=1..3",

@@ -31,6 +31,7 @@ fn correct_store_passes_and_buggy_store_fails() {
 }
 
 #[test]
+#[ignore = "full tier: a further cluster on SSH hosts"]
 fn unprivileged_user_can_inject_unprivileged_faults() {
     scenario("works_without_privileges");
 }
@@ -47,6 +48,7 @@ fn taken_port_is_an_error_only_without_private_network() {
 }
 
 #[test]
+#[ignore = "full tier: several clusters on SSH hosts"]
 fn the_users_files_do_not_change() {
     scenario("leaves_the_users_files_alone");
 }

@@ -82,6 +82,7 @@ fn nodes_hit_by(report: &Report, kind: FaultKind) -> BTreeSet<NodeId> {
 }
 
 #[test]
+#[ignore = "full tier: an upgrade of every node"]
 fn walk_upgrades_every_node_of_a_correct_store_beside_a_set() {
     let Some(dir) = store() else { return };
     let flags =
@@ -139,6 +140,7 @@ fn default_run_finds_a_faulty_migration() {
 }
 
 #[test]
+#[ignore = "full tier: a slow upgrade of every node"]
 fn pause_for_a_slow_migration_is_no_outage() {
     let Some(dir) = store() else { return };
     let storage = dir.path().join("storage.py");
@@ -184,6 +186,7 @@ fn final_reads_of_clients_that_follow_the_leader_are_complete() {
 }
 
 #[test]
+#[ignore = "full tier: several walks"]
 fn empty_node_must_catch_up() {
     let Some(dir) = store() else { return };
     let moves = with_moves(

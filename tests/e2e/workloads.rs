@@ -124,16 +124,21 @@ fn fails(workload: &'static str, bug: &str, guarantee: Option<&str>) {
     }
 }
 
-/// Defines a module of tests for each workload: one for the correct store, and one for each bug.
+/// Defines a module of tests for each workload: one for the correct store, and one for each bug. An attribute of a
+/// workload applies to the first.
 macro_rules! workloads {
-    ($($module:ident $workload:literal { $($test:ident: $bug:literal $(under $model:literal)?,)* })*) => {$(
+    ($($(#[$tier:meta])? $module:ident $workload:literal {
+        $($(#[$test_tier:meta])? $test:ident: $bug:literal $(under $model:literal)?,)*
+    })*) => {$(
         mod $module {
             #[test]
+            $(#[$tier])?
             fn correct_store_passes() {
                 super::passes($workload);
             }
             $(
                 #[test]
+                $(#[$test_tier])?
                 fn $test() {
                     super::fails($workload, $bug, None$(.or(Some($model)))?);
                 }
@@ -148,6 +153,7 @@ workloads! {
         finds_a_retry_that_is_applied_twice: "retries",
         finds_a_cas_that_is_not_atomic: "read-then-write",
         finds_stale_reads: "stale-reads",
+        #[ignore = "full tier: a whole default run"]
         finds_lost_writes_under_a_weak_model: "no-fsync" under "monotonic-writes",
     }
     set "set" {
@@ -155,27 +161,36 @@ workloads! {
         finds_lost_updates: "read-then-write",
         finds_timeouts_reported_as_failures: "timeout-is-failure",
     }
+    #[ignore = "full tier: a whole default run"]
     counter "counter" {
         finds_a_missing_fsync: "no-fsync",
         finds_lost_updates: "read-then-write",
         finds_stale_reads: "stale-reads",
     }
+    #[ignore = "full tier: a whole default run"]
     queue "queue" {
+        #[ignore = "full tier: a whole default run"]
         finds_a_missing_fsync: "no-fsync",
+        #[ignore = "full tier: a whole default run"]
         finds_dropped_values: "drops-when-full",
         finds_timeouts_reported_as_failures: "timeout-is-failure",
     }
+    #[ignore = "full tier: a whole default run"]
     unique_ids "unique-ids" {
         finds_a_missing_fsync: "no-fsync",
         finds_a_race: "read-then-write",
         finds_a_counter_that_restarts: "ids-in-memory",
     }
+    #[ignore = "full tier: a whole default run"]
     append "append" {
+        #[ignore = "full tier: a whole default run"]
         finds_lost_appends_that_are_serializable: "no-fsync" under "serializable",
         finds_missing_isolation: "read-then-write",
         finds_a_retry_that_is_applied_twice: "retries",
     }
+    #[ignore = "full tier: a whole default run"]
     bank "bank" {
+        #[ignore = "full tier: a whole default run"]
         finds_a_missing_fsync: "no-fsync",
         finds_missing_isolation: "read-then-write",
         finds_a_transfer_that_only_credits: "only-credits",

@@ -111,6 +111,7 @@ fn support_table_holds_for_local_processes() {
 }
 
 #[test]
+#[ignore = "full tier: runs every command on images"]
 fn support_table_holds_for_images() {
     check_table_if_possible(Host::Image);
 }
@@ -121,6 +122,7 @@ fn support_table_holds_for_compose_services() {
 }
 
 #[test]
+#[ignore = "full tier: runs every command on SSH hosts"]
 fn support_table_holds_for_ssh_hosts() {
     check_table_if_possible(Host::Ssh);
 }

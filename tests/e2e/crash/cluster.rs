@@ -75,6 +75,7 @@ fn crash_test_finds_leader_despite_slow_probe() {
 }
 
 #[test]
+#[ignore = "full tier: a further crash test of a cluster"]
 fn finds_follower_that_skips_sync() {
     let Some(dir) = store("") else { return };
     let output = finding(dir.path(), "follower-skips-sync");
@@ -85,6 +86,7 @@ fn finds_follower_that_skips_sync() {
 }
 
 #[test]
+#[ignore = "full tier: a crash test of a cluster, and its repetition"]
 fn finds_and_reruns_unsynced_snapshot_on_the_private_network() {
     let Some(dir) = store("") else { return };
     if !crate::network::has_private_network() {

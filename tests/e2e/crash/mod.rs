@@ -237,6 +237,7 @@ fn embedded_template_fails_only_without_directory_sync() {
 
 /// The server listens on all addresses, and exits unless it has a network namespace of its own.
 #[test]
+#[ignore = "full tier: a long crash test"]
 fn server_stays_on_the_private_network() {
     let Some(directory) = stores() else { return };
     if !crate::network::has_private_network() {
@@ -263,6 +264,7 @@ fn server_stays_on_the_private_network() {
 }
 
 #[test]
+#[ignore = "full tier: a long crash test"]
 fn eventual_consistency_does_not_excuse_a_lost_write() {
     let Some(directory) = stores() else { return };
     let file = fs::read_to_string(directory.path().join("stores.toml")).expect("read");

@@ -135,11 +135,13 @@ fn first_tests_cover_etcd() {
 }
 
 #[test]
+#[ignore = "full tier: dozens of lists"]
 fn first_tests_cover_every_shipped_system_file() {
     assert_covers_shipped_files(FEW_SEEDS);
 }
 
 #[test]
+#[ignore = "full tier: dozens of lists"]
 fn first_tests_cover_every_template() {
     assert_covers_templates(FEW_SEEDS);
 }
