@@ -97,8 +97,9 @@ start_until() {
 passes_and_finds_the_bug() {
   system ops none
   # The toy's nodes talk only to forward requests. A short partition could therefore drop nothing, above all after a kill.
+  # After one, the clients may still wait for their timeouts, so the disk goes first.
   printf '[[steps]]\nfault = "%s"\ntarget = "%s"\nfor = "%s"\n' \
-    isolate n1 3s slow-sync n1 2s pause n2 1s wall-clock-jump n3 1s kill all 1s >faults.toml
+    slow-sync n1 2s isolate n1 3s pause n2 1s wall-clock-jump n3 1s kill all 1s >faults.toml
   expect 0 'faults that took effect' run --system "$file" --nemesis faults.toml --time-limit 14s --rate 40 --seed 1 --verbose
   for kind in isolate slow-sync pause wall-clock-jump kill; do
     grep -q "$kind [1-9] of " out || fail "$kind had no effect"
