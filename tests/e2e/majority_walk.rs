@@ -4,6 +4,7 @@
 use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use tribunal_history::fault::FaultRole;
@@ -122,13 +123,9 @@ fn store_without_failover_passes_only_if_it_promises_none() {
     }
 }
 
-#[test]
-fn final_reads_cover_every_key_of_a_walk_through_every_node() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let run = "run --world simulation --nodes 3 --nemesis majority-walk --time-limit 14s --seed 1";
-    tribunal(dir.path(), 0, run);
-
-    let events = jsonl::read(&dir.path().join("runs/run/latest/history.jsonl.gz")).expect("a history");
+/// Returns the numbers of nodes through which the keys of the latest run were read at its end.
+fn final_reader_counts(dir: &Path) -> BTreeSet<usize> {
+    let events = jsonl::read(&dir.join("runs/run/latest/history.jsonl.gz")).expect("a history");
     let begins = events.iter().find_map(|event| match event {
         Event::Phase(event) if event.phase == Phase::FinalReads => Some(event.seq),
         _ => None,
@@ -143,8 +140,28 @@ fn final_reads_cover_every_key_of_a_walk_through_every_node() {
 
     // A sample has at most 120 keys.
     assert!(final_readers.len() > 200, "{} keys", final_readers.len());
-    final_readers.retain(|_, nodes| nodes.len() != 3);
-    assert_eq!(final_readers, BTreeMap::new());
+    final_readers.values().map(BTreeSet::len).collect()
+}
+
+#[test]
+fn final_reads_cover_every_key_of_a_walk_through_every_node() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let run = "run --world simulation --nodes 3 --nemesis majority-walk --time-limit 14s --seed 1";
+    tribunal(dir.path(), 0, run);
+    assert_eq!(final_reader_counts(dir.path()), [3].into());
+}
+
+#[test]
+#[ignore = "full tier: two walks of half a minute"]
+fn nodes_divide_the_final_reads_only_if_the_replicas_were_compared() {
+    let Some(dir) = copy_store("") else { return };
+    let run = format!("{WALK} --system store.toml --time-limit 30s --liveness-bound 1m");
+    tribunal(dir.path(), 0, &run);
+    assert!(final_reader_counts(dir.path()).contains(&1));
+
+    edit_system_file(dir.path(), "holds = \"@client\"", "holds = \"echo constant\"");
+    tribunal(dir.path(), 3, &run);
+    assert!(!final_reader_counts(dir.path()).contains(&1));
 }
 
 #[test]

@@ -158,7 +158,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             seen.set_history = Some(self.finish_set(history, seen).await);
         }
         if !self.is_stopped() {
-            self.run_final_reads(keys, seen).await;
+            self.run_final_reads(keys, initial_dumps.as_ref(), seen).await;
         }
         if let Some((dumps, initial)) = seen.holdings.as_mut().zip(initial_dumps) {
             dumps.compare_with_start(&initial);
@@ -273,7 +273,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     }
 
     /// Reads each key through each node, and compares the replicas.
-    async fn run_final_reads(&self, keys: UsedKeys, seen: &mut Observations) {
+    async fn run_final_reads(&self, keys: UsedKeys, initial_dumps: Option<&NodeDumps>, seen: &mut Observations) {
         let profile = self.spec.clients.workload.profile();
 
         // A store that may serve stale data gets time to catch up. Otherwise, a write that is only late would look
@@ -306,12 +306,20 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         let mut reads = self.read_on_each_node(keys.main, true, seen).await;
         seen.unreadable_keys = self.find_unreadable_keys(&mut reads, seen).await;
         let has_read_all = reads.iter().all(|node| node.unread.is_empty());
-        seen.extra_final_reads = self.read_rest_of_walk(&keys.rest_of_walk, &mut reads, seen).await;
+        let rest = &keys.rest_of_walk;
+        let is_divided = has_read_all && self.may_divide_reads();
+        seen.extra_final_reads = self.read_rest_of_walk(rest, is_divided, &mut reads, seen).await;
         if has_read_all {
             seen.unreadable_keys = self.find_unreadable_keys(&mut reads, seen).await;
         }
-        seen.final_reads = Some(reads);
         self.compare_replicas(seen).await;
+        if let Some((dumps, initial)) = seen.holdings.as_mut().zip(initial_dumps) {
+            dumps.compare_with_start(initial);
+        }
+        if is_divided && self.lacks_comparison(seen) {
+            seen.extra_final_reads += self.read_rest_of_walk(rest, false, &mut reads, seen).await;
+        }
+        seen.final_reads = Some(reads);
     }
 
     /// Reads `keys` through each node. The final reads use the client numbers as process IDs, so earlier rounds

@@ -1,13 +1,14 @@
 //! Reads the keys of a walk that are not in its sample. They are too many for one client per node.
 //!
 //! Where the replicas are compared, or the leader serves all reads, the nodes divide these keys. One read then shows a
-//! lost write, and the comparison a node that differs.
+//! lost write, and the comparison a node that differs. If the comparison then fails to show that, each node reads them all.
 //!
 //! Keys whose writes failed or have no result are read too: a store may have applied a write that it rejected, or
 //! applied an interrupted one on only some nodes.
 
 use std::collections::BTreeSet;
 
+use tribunal_history::Outcome;
 use tribunal_workload::NodeReads;
 use tribunal_world::World;
 
@@ -26,11 +27,11 @@ impl<W: World> PhaseRunner<'_, W> {
     pub(in crate::execution::phases) async fn read_rest_of_walk(
         &self,
         keys: &[String],
+        is_divided: bool,
         reads: &mut [NodeReads],
         seen: &mut Observations,
     ) -> u64 {
         let clients_per_node = self.spec.walk_request_limits().reads.clamp(1, CLIENTS_MAX) as usize;
-        let is_divided = self.may_divide_reads() && reads.iter().all(|node| node.unread.is_empty());
         let mut parts = keys.chunks(keys.len().div_ceil(reads.len().max(1)).max(1));
 
         // A node that has already missed a key would cost another wait.
@@ -97,11 +98,22 @@ impl<W: World> PhaseRunner<'_, W> {
     }
 
     /// The final reads may stand in for the audit of an upgraded node, and a weaker model promises nothing about one read.
-    fn may_divide_reads(&self) -> bool {
+    pub(in crate::execution::phases) fn may_divide_reads(&self) -> bool {
         let system = &self.spec.system;
         let has_comparison = system.can_dump_replicas() || system.replica_comparison != ReplicaComparison::Never;
         let is_exempt = self.spec.cluster.upgrade_to.is_some() || self.spec.checks.allows_stale_reads();
         let will_compare = has_comparison && !self.has_workload_ended();
         (will_compare || system.routes_to_leader()) && !is_exempt && !self.spec.kind.is_simulated()
+    }
+
+    /// Returns true if a node could serve a wrong value for a key that another one has read, and nothing would show it.
+    pub(in crate::execution::phases) fn lacks_comparison(&self, seen: &Observations) -> bool {
+        let has_dumps = seen
+            .holdings
+            .as_ref()
+            .is_some_and(|dumps| dumps.assess().verdict() == Outcome::Pass);
+        let has_hashes = seen.agreement.as_ref().is_some_and(|agreement| agreement.at_rest);
+        let is_decided = has_dumps || has_hashes || seen.have_replicas_diverged() || self.has_given_up(seen);
+        !is_decided && !self.spec.system.routes_to_leader()
     }
 }
