@@ -49,6 +49,11 @@ const TICK: Duration = Duration::from_millis(2);
 const RATE_SHARE: f64 = 0.6;
 const RUSH_SHARE: f64 = 2.0;
 
+/// The number of successful requests after which a load has shown what it can, and the share of the run's rate from then on.
+/// A move does its harm at its beginning, and each further key costs its reads in every audit.
+const SUCCESSES_PER_LOAD: u64 = 60;
+const SPENT_SHARE: f64 = 0.1;
+
 /// The share of the writes that wait across several terms, and the longest such wait.
 const PATIENT_SHARE: f64 = 0.3;
 const PATIENCE_MAX: Duration = Duration::from_secs(5);
@@ -168,6 +173,7 @@ impl<W: World> PhaseRunner<'_, W> {
             }),
             load: None,
             load_since: Duration::ZERO,
+            successes_before_load: 0,
             cut_off: Vec::new(),
             failover: Duration::ZERO,
             next_request: Duration::ZERO,
@@ -221,6 +227,7 @@ struct WalkClients<'a, W: World> {
     /// `None` outside of a walk.
     load: Option<Load>,
     load_since: Duration,
+    successes_before_load: u64,
     cut_off: Vec<NodeId>,
     failover: Duration,
     next_request: Duration,
@@ -259,6 +266,7 @@ impl<W: World> WalkClients<'_, W> {
                 self.cut_off = cut_off;
                 self.failover = failover;
                 self.load_since = self.now();
+                self.successes_before_load = self.run.recorder.counts().ok;
                 self.next_request = self.now();
             }
             Order::Burst(node, writes) => {
@@ -295,8 +303,17 @@ impl<W: World> WalkClients<'_, W> {
         })
     }
 
+    /// Requests cost little in a simulation, and a limit on outages needs a steady load.
+    fn is_load_spent(&self) -> bool {
+        let spec = self.run.spec;
+        let has_budget =
+            !spec.kind.is_simulated() && self.pause_max().is_none() && spec.walk_request_limits().total() > 0;
+        has_budget && self.run.recorder.counts().ok >= self.successes_before_load + SUCCESSES_PER_LOAD
+    }
+
     fn pauses_ordinary_clients(&self) -> bool {
         match self.load {
+            Some(Load::Mixed | Load::Probes) => self.is_load_spent(),
             Some(Load::Rush(_)) => self.run.spec.walk_request_limits().total() > 0,
             load => matches!(load, Some(Load::Quiet | Load::Reads)) && !self.is_write_due(),
         }
@@ -320,10 +337,10 @@ impl<W: World> WalkClients<'_, W> {
             return;
         }
 
-        let share = if matches!(load, Load::Rush(_)) {
-            RUSH_SHARE
-        } else {
-            RATE_SHARE
+        let share = match load {
+            Load::Rush(_) => RUSH_SHARE,
+            _ if self.is_load_spent() => SPENT_SHARE,
+            _ => RATE_SHARE,
         };
         let rate = (self.run.spec.clients.rate.min(self.throughput.peak) * share).max(1.0);
         self.next_request = self.next_request.max(now.saturating_sub(TICK * 5));
