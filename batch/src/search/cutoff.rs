@@ -10,8 +10,8 @@ use futures_util::future::BoxFuture;
 use tribunal_harness::execution::{Progress, Stage};
 use tribunal_harness::support::threads::lock;
 
-/// Time after the end of the budget at which a test is interrupted.
-const GRACE: Duration = Duration::from_secs(10);
+/// Time after the end of the budget at which a test is interrupted, unless that is more than a tenth of the budget.
+const GRACE_MAX: Duration = Duration::from_secs(10);
 
 /// A start counts as stuck after this multiple of the slowest one so far, and the margin.
 const START_FACTOR: u32 = 3;
@@ -21,7 +21,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The limits that all tests of a search share.
 pub(super) struct TimeLimits {
+    /// The end of the faults, and that of the final reads.
     deadline: Option<Instant>,
+    last_deadline: Option<Instant>,
     /// False if a start may include a build, which takes any time.
     limits_starts: bool,
     slowest_start: Mutex<Option<Duration>>,
@@ -31,8 +33,10 @@ pub(super) struct TimeLimits {
 
 impl TimeLimits {
     pub(crate) fn new(time_left: Duration, limits_starts: bool) -> Self {
+        let after = |grace| Instant::now().checked_add(time_left.saturating_add(grace));
         Self {
-            deadline: Instant::now().checked_add(time_left.saturating_add(GRACE)),
+            deadline: after(GRACE_MAX.min(time_left / 10)),
+            last_deadline: after(time_left / 6),
             limits_starts,
             slowest_start: Mutex::default(),
             has_begun: AtomicBool::new(false),
@@ -92,16 +96,20 @@ impl TestWatchdog {
     fn interruption_reason_at(&self, now: Instant) -> Option<&'static str> {
         let slowest = lock(&self.limits.slowest_start).filter(|_| self.limits.limits_starts);
         let is_stuck = slowest.is_some_and(|slowest| now > self.began + slowest * START_FACTOR + START_MARGIN);
-        let is_late = !self.is_first && self.limits.deadline.is_some_and(|deadline| now > deadline);
         let stage = *lock(&self.stage);
-
-        // A store that hangs needs the whole liveness bound to fail, so the stages after the faults may overrun.
-        let may_overrun = !matches!(stage, None | Some(Stage::Start | Stage::Safety | Stage::Narrow))
-            && !self.limits.has_failed.load(Ordering::SeqCst);
+        let deadline = match stage {
+            _ if self.is_first => None,
+            _ if self.limits.has_failed.load(Ordering::SeqCst) => self.limits.deadline,
+            None | Some(Stage::Start | Stage::Safety | Stage::Narrow) => self.limits.deadline,
+            Some(Stage::FinalReads) => self.limits.last_deadline,
+            // A store that hangs needs the whole liveness bound to fail.
+            Some(Stage::Heal | Stage::Liveness | Stage::Check | Stage::Report) => None,
+        };
         if is_stuck && stage == Some(Stage::Start) {
             return Some("its cluster needed far longer to start than the others");
         }
-        (is_late && !may_overrun).then_some("it was still running at the end of the budget")
+        let is_late = deadline.is_some_and(|deadline| now > deadline);
+        is_late.then_some("it was still running at the end of the budget")
     }
 }
 
@@ -135,6 +143,7 @@ mod tests {
         assert!(!is_cut(&second, Stage::Safety, 1));
         assert!(is_cut(&second, Stage::Safety, 3));
         assert!(!is_cut(&second, Stage::Liveness, 3));
+        assert!(!is_cut(&second, Stage::FinalReads, 2) && is_cut(&second, Stage::FinalReads, 3));
 
         limits.note_failure();
         assert!(!is_cut(&second, Stage::Liveness, 1));

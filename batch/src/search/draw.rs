@@ -109,7 +109,12 @@ impl SearchSpace {
             chosen,
             ..
         } = draw;
-        (TestSettings { config, options }, chosen)
+        let mut settings = TestSettings { config, options };
+        if matches!(strategy.faults, FaultChoice::Walk) {
+            let walks = aim.coverage.tests_with(&Ingredient::Fault(walk::NAME.to_owned()));
+            self.short_elections.apply(walks, &mut settings);
+        }
+        (settings, chosen)
     }
 
     pub(crate) fn plain_config(&self, case: usize, seed: u64) -> RunConfig {

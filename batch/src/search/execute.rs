@@ -22,7 +22,7 @@ use super::perform::{self, TestOutput};
 use super::reduce::{self, FailureReduction};
 use super::space::{CRASH_TEST_TIME_MIN, TOUR_TIME_MIN};
 use super::test::{DrawnTest, TestSettings};
-use super::{Search, journal};
+use super::{Search, elections, journal};
 use crate::batch::folder::RUNS_DIR;
 use crate::batch::record::{RunRecord, remove_empty_case_dirs};
 use crate::batch::results::Results;
@@ -33,7 +33,7 @@ use tribunal_harness::support::job_limit::JobLimit;
 use tribunal_harness::verdict::BuiltInProperty;
 
 /// Time that a test is assumed to take besides its time limit, until one was measured.
-const OVERHEAD: Duration = Duration::from_secs(3);
+const OVERHEAD: Duration = Duration::from_secs(6);
 
 /// Shortest time limit of a test that is cut to fit the end of the budget.
 const TIME_LIMIT_MIN: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ const TESTS_MIN: u32 = 20;
 /// One test may wait for the store for the budget divided by this.
 const DELAY_DIVISOR: u32 = 10;
 
-/// Time that must be left after a test for the probes of the quorum.
+/// Time that must be left after a test for the probes of the quorum, unless the store is slow.
 const QUORUM_TIME: Duration = Duration::from_secs(10);
 
 /// Largest share of the tests that reduce or repeat known failures.
@@ -58,6 +58,9 @@ const BROKEN_STARTS_MAX: u64 = 3;
 
 /// Number of crash tests in a row that cannot try any state, after which the search draws no more.
 const OBSTACLES_MAX: u32 = 2;
+
+/// Number of tests that short elections have left without a verdict, after which the search keeps the usual ones.
+const SHORT_ELECTION_MISSES_MAX: u32 = 2;
 
 /// Number of classes of crash states in one line of the journal.
 const CLASSES_PER_LINE: usize = 1_000;
@@ -102,6 +105,7 @@ struct SearchSource<'a> {
     journaled_states: BTreeMap<String, u64>,
     /// The number of crash tests in a row that could not try any state.
     obstacles: u32,
+    short_election_misses: u32,
     causes: FailureCauses,
     /// The number of tests with each occurrence, apart from those in which it was a symptom of another.
     seen: BTreeMap<String, u32>,
@@ -163,6 +167,7 @@ impl Search {
             series: Arc::clone(&series),
             journaled_states: BTreeMap::new(),
             obstacles: 0,
+            short_election_misses: 0,
             causes: FailureCauses::default(),
             seen: BTreeMap::new(),
             shown_by: BTreeSet::new(),
@@ -239,6 +244,9 @@ impl TestSource for SearchSource<'_> {
         let shortest = Duration::from_secs((overhead * 4).min(self.search.budget / TESTS_MIN).as_secs());
         let longest = Duration::from_secs(room.as_secs()).max(time_limit_min);
         let fit = |mut settings: TestSettings| {
+            if self.short_election_misses >= SHORT_ELECTION_MISSES_MAX {
+                space.short_elections.undo(&mut settings);
+            }
             let config = &mut settings.config;
 
             // These continue where the last one of their kind has ended, so a short budget gives them only a part.
@@ -255,7 +263,7 @@ impl TestSource for SearchSource<'_> {
 
             let spare_time = room.saturating_sub(config.time_limit.unwrap_or_default());
             config.spare_time = Some(spare_time.min(self.search.budget / DELAY_DIVISOR));
-            config.probes_usual_quorum &= spare_time >= QUORUM_TIME;
+            config.probes_usual_quorum &= spare_time >= QUORUM_TIME.max(overhead * 2);
             self.results.configure_run(&mut settings.config);
             settings
         };
@@ -309,6 +317,12 @@ impl TestSource for SearchSource<'_> {
             // The store may be the reason why it did not end, so it must not just disappear.
             run.outcome = RunOutcome::Inconclusive;
             run.headline = reason.to_owned();
+        }
+
+        let mut usual = drawn.clone();
+        if self.search.space.short_elections.undo(&mut usual.settings) && !is_cut_off && elections::discount(&mut run) {
+            self.short_election_misses += 1;
+            self.order.repeat(usual);
         }
 
         // A drawn trigger need not fire, and must not stand in for the user's own.

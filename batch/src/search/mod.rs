@@ -20,6 +20,7 @@ mod causes;
 mod coverage;
 mod cutoff;
 mod draw;
+mod elections;
 mod execute;
 mod grid;
 mod ingredient;

@@ -32,6 +32,9 @@ const CRASH_TEST_AFTER: u32 = 3;
 const HEAVY_LOAD_AFTER: u32 = 5;
 const THIRD_WALK_AFTER: u32 = 7;
 
+/// From this many tests on, every other one is a walk, for as long as situations are due.
+const SITUATIONS_AFTER: u32 = 12;
+
 /// Largest number of tests that shards divide between them.
 const DIVIDED_MAX: u64 = 1_000;
 
@@ -48,7 +51,7 @@ pub(super) struct TestScheduler {
     exercised: IngredientCounts,
     /// The ingredients of the tests in progress, by their strategies and seeds.
     running: BTreeMap<(usize, u64), Ingredients>,
-    /// This shard's part of the tests that cover the ingredients.
+    /// The tests that are to be repeated, and this shard's part of those that cover the ingredients.
     assigned: VecDeque<DrawnTest>,
     known: KnownFailures,
     rng: ChaCha8Rng,
@@ -127,6 +130,11 @@ impl TestScheduler {
         for ingredient in &test.exercised {
             *self.exercised.entry(ingredient.clone()).or_default() += 1;
         }
+    }
+
+    /// Makes these settings the next test, with a new seed.
+    pub(crate) fn repeat(&mut self, drawn: DrawnTest) {
+        self.assigned.push_front(drawn);
     }
 
     /// Draws no more tests of a strategy.
@@ -272,13 +280,14 @@ impl TestScheduler {
                 (FaultChoice::Walk, 1) => Some(SECOND_WALK_AFTER),
                 (FaultChoice::Tour { has_stalls: false }, 0) => Some(TOUR_AFTER),
                 (FaultChoice::CrashTest, 0) => Some(CRASH_TEST_AFTER),
-                (FaultChoice::Walk, 2) => Some(THIRD_WALK_AFTER),
+                // Shards reach the later tests soon enough.
+                (FaultChoice::Walk, 2) if due.0 > 0 || search.plan.shard.of == 1 => Some(THIRD_WALK_AFTER),
+                (FaultChoice::Walk, _) if due.1 => Some(SITUATIONS_AFTER + 2 * turns.saturating_sub(3)),
                 (FaultChoice::HeavyLoad(_), 0) => Some(HEAVY_LOAD_AFTER),
                 _ => None,
             };
-            let (others_due, _) = due;
             let urgency = overdue_after
-                .filter(|after| others_due > 0 && *after <= tests)
+                .filter(|after| due > (0, false) && *after <= tests)
                 .map(std::cmp::Reverse);
             let is_due_fault = |one: &Ingredient| matches!(one, Ingredient::Fault(_)) && aim.coverage.is_due(one);
             let is_broad = matches!(strategy.faults, FaultChoice::Mixed) && chosen.iter().any(is_due_fault);

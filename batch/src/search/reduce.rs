@@ -181,7 +181,7 @@ pub(super) fn restore_settings(smallest: &SmallestTest, space: &SearchSpace) -> 
     let options = smallest
         .options
         .iter()
-        .filter(|option| is_drawn(option))
+        .filter(|option| is_drawn(option) || space.short_elections.has_option(option))
         .cloned()
         .collect();
     Some((case, TestSettings { config, options }))
@@ -273,6 +273,7 @@ fn simplifications(settings: &TestSettings, scenario: &[String], space: &SearchS
         let config = &mut settings.config;
         config.snapshot_count = base.snapshot_count;
         config.snapshot_catchup_entries = base.snapshot_catchup_entries;
+        config.heartbeat_interval = base.heartbeat_interval;
         config.election_timeout = base.election_timeout;
         config.op_timeout = base.op_timeout;
         config.nodes = base.nodes;

@@ -7,6 +7,7 @@ use tribunal_harness::config::spec::RunSpec;
 use tribunal_harness::support::counted;
 use tribunal_harness::verdict::{Assessed, Assessment, BuiltInProperty};
 use tribunal_history::text::listed;
+use tribunal_nemesis::walk::NODES_MIN;
 use tribunal_nemesis::walk::situation::{Activity, Situation};
 
 use super::coverage::Coverage;
@@ -15,6 +16,9 @@ use super::requirements::IngredientCounts;
 
 /// The number of situations that a walk begins with. Each takes about five failovers.
 const PER_WALK: usize = 9;
+
+/// The number of those that are crashes, even if other situations are rarer.
+const CRASHES_PER_WALK: usize = 3;
 
 impl Ingredient {
     pub(super) fn of_situation(situation: Situation) -> Self {
@@ -45,8 +49,8 @@ pub(super) fn possible_and_left_out(usual: &RunSpec) -> (Vec<Situation>, Vec<Str
     (possible.collect(), lines.collect())
 }
 
-/// Returns one situation of each activity that no test has interrupted, and then the rarest ones. Among equals, those that
-/// no earlier search has reached come first.
+/// Returns one situation of each activity that no test has interrupted, the rarest crashes, and then the rarest of all. Among
+/// equals, those that no earlier search has reached come first.
 pub(super) fn rarest(possible: &[Situation], coverage: &Coverage) -> Vec<Situation> {
     let by_rarity = possible.iter().copied().sorted_by_cached_key(|situation| {
         let ingredient = Ingredient::of_situation(*situation);
@@ -65,8 +69,18 @@ pub(super) fn rarest(possible: &[Situation], coverage: &Coverage) -> Vec<Situati
         .copied()
         .collect_vec();
 
-    let rest = by_rarity.into_iter().filter(|one| !firsts.contains(one));
-    firsts.iter().copied().chain(rest).take(PER_WALK).collect()
+    let crashes = by_rarity.iter().filter(|one| one.is_crash()).take(CRASHES_PER_WALK);
+
+    // Each node is upgraded once.
+    let mut upgrades = 0..NODES_MIN;
+    let all = firsts
+        .iter()
+        .chain(crashes)
+        .chain(&by_rarity)
+        .copied()
+        .unique_by(ToString::to_string);
+    let all = all.filter(|one| one.activity != Activity::Upgrade || upgrades.next().is_some());
+    all.take(PER_WALK).collect()
 }
 
 /// Returns the shortest values of `--interrupt` that stand for exactly these situations.
@@ -132,11 +146,13 @@ mod tests {
                 .sorted()
                 .dedup()
                 .count(),
-            7
+            8
         );
 
-        for _ in 0..possible.len().div_ceil(PER_WALK) {
+        for _ in 0..possible.len().div_ceil(PER_WALK - CRASHES_PER_WALK) {
             let next = rarest(&possible, &coverage);
+            assert!(next.iter().filter(|one| one.is_crash()).count() >= CRASHES_PER_WALK);
+            assert!(next.iter().filter(|one| one.activity == Activity::Upgrade).count() <= 3);
             coverage.start(&next.into_iter().map(Ingredient::of_situation).collect());
         }
         assert!(possible.iter().all(|one| coverage.has(&Ingredient::of_situation(*one))));

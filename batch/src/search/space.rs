@@ -9,6 +9,7 @@ use tribunal_nemesis::walk;
 use tribunal_nemesis::walk::situation::Situation;
 use tribunal_workload::definition::Protocol;
 
+use super::elections::ShortElections;
 use super::ingredient::{Ingredient, Ingredients};
 use super::load::HeavyLoad;
 use super::requirements::CoverageRequirements;
@@ -142,6 +143,7 @@ pub(super) struct SearchSpace {
     pub maintenance: Vec<String>,
     /// The situations that its walks can reach.
     pub situations: Vec<Situation>,
+    pub short_elections: ShortElections,
     /// The numbers of nodes that tests may have besides the usual one.
     pub sizes: Vec<u16>,
     /// The workloads with which the quorum can be probed; none if the search leaves that out.
@@ -217,7 +219,7 @@ impl SearchSpace {
         let Scope { base, usual, kinds, .. } = scope;
         let system = &usual.system;
         let mut table = usual.checks.extensions.search.clone();
-        table.options = varied_options(base, &table);
+        table.options = varied_options(base, &table.options);
 
         let names = |kind: &FaultKind| kind.name().to_owned();
         let usual_kinds = usual.nemesis.kinds.intersection(kinds).map(names);
@@ -243,6 +245,7 @@ impl SearchSpace {
             usual_faults: usual_kinds.chain(usual.nemesis.custom.clone()).collect(),
             maintenance: Vec::new(),
             situations: Vec::new(),
+            short_elections: ShortElections::new(base, usual),
             sizes: scope.other_sizes(),
             quorum_workloads: if probes_quorum {
                 suitable_workloads(None)

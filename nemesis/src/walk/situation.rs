@@ -23,6 +23,8 @@ pub enum Activity {
     Recovery,
     /// A node creates, renames, truncates or deletes a file under load. Its peer is the leader, or else a follower.
     FileOperation,
+    /// A node starts with the other version for the first time. Its peer is the leader.
+    Upgrade,
 }
 
 /// The nodes that an interruption hits.
@@ -36,7 +38,7 @@ pub enum Aim {
     Rest,
 }
 
-const ACTIVITIES: [(&str, Activity); 7] = [
+const ACTIVITIES: [(&str, Activity); 8] = [
     ("snapshot", Activity::Snapshot),
     ("election", Activity::Election),
     ("member-change", Activity::MemberChange),
@@ -44,6 +46,7 @@ const ACTIVITIES: [(&str, Activity); 7] = [
     ("catch-up", Activity::CatchUp),
     ("recovery", Activity::Recovery),
     ("file-operation", Activity::FileOperation),
+    ("upgrade", Activity::Upgrade),
 ];
 const FAULTS: [(&str, FaultKind); 4] = [
     ("kill", FaultKind::Kill),
@@ -126,6 +129,11 @@ impl Situation {
     /// Returns its fault and its target, as in `kill node`.
     pub fn interruption(self) -> String {
         format!("{} {}", self.fault, name_in(&AIMS, self.aim))
+    }
+
+    /// Returns true if the node that acts is killed. What that loses depends on the exact step, so it is worth many tries.
+    pub fn is_crash(self) -> bool {
+        self.fault == FaultKind::Kill && self.aim == Aim::Node
     }
 
     /// Returns true if the fault can come first, because the walk requests the activity. A request to a leader that is away

@@ -69,6 +69,8 @@ fn claimed_faults(tolerates: &ToleratesTable) -> Vec<FaultKind> {
 pub struct SearchTable {
     /// The values of each option that varies, without its default.
     pub options: BTreeMap<String, Vec<String>>,
+    /// The option of the election timeout, with its shorter values.
+    pub election: BTreeMap<String, Vec<String>>,
     pub nodes: Vec<u16>,
     pub maintenance: Vec<String>,
     pub not_tolerated: BTreeSet<ToleranceAssumption>,
@@ -87,14 +89,20 @@ impl SearchTable {
         let search = &tables.search;
         let options = &tables.other_values;
         let mut table = Self::default();
-        for name in &search.vary {
+        let varied = search.vary.iter().map(|name| (name, false));
+        for (name, is_election) in varied.chain(search.election.iter().map(|name| (name, true))) {
             let unknown = || UnknownName::new("option", name.get_ref(), options.keys()).to_string();
             let option = options.get(name.get_ref()).ok_or_else(|| (name.span(), unknown()))?;
             let example = "{ default = \"1000\", values = [\"1000\", \"10\"] }";
             let fixed = || format!("this option has no other values; list them, as in {example}");
             let values = Some(option.clone()).filter(|values| !values.is_empty());
             let values = values.ok_or_else(|| (name.span(), fixed()))?;
-            table.options.insert(name.get_ref().clone(), values);
+            let options = if is_election {
+                &mut table.election
+            } else {
+                &mut table.options
+            };
+            options.insert(name.get_ref().clone(), values);
         }
         for nodes in &search.nodes {
             let checked = crate::config::settings::values::nodes(&nodes.get_ref().to_string());
@@ -187,6 +195,7 @@ mod tests {
         for (search, remedy) in [
             ("vary = [\"sise\"]", "size"),
             ("vary = [\"free\"]", "list them"),
+            ("election = \"free\"", "list them"),
             ("nodes = [0]", "expected"),
             ("maintenance = [\"compact\"]", "[fault.compact]"),
             ("tolerates.power_failure = false", "power_failures"),

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use tribunal_workload::definition::Protocol;
 
 use crate::config::RunConfig;
-use crate::config::search_table::SearchTable;
 use crate::config::spec::RunSpec;
 
 /// The settings of one tour. It has none that the user has made.
@@ -28,7 +27,7 @@ impl SettingsVariation {
     pub fn draw(spec: &RunSpec, rng: &mut ChaCha8Rng) -> Self {
         let config = &spec.config;
         let mut variation = Self::default();
-        for (name, values) in varied_options(config, &spec.checks.extensions.search) {
+        for (name, values) in varied_options(config, &spec.checks.extensions.search.options) {
             let value = values.choose(rng).filter(|_| rng.random_bool(0.75));
             variation.options.extend(value.map(|value| format!("{name}={value}")));
         }
@@ -71,9 +70,9 @@ impl SettingsVariation {
 }
 
 /// Returns the values of each option that varies. One that the user has chosen does not.
-pub fn varied_options(config: &RunConfig, table: &SearchTable) -> BTreeMap<String, Vec<String>> {
+pub fn varied_options(config: &RunConfig, options: &BTreeMap<String, Vec<String>>) -> BTreeMap<String, Vec<String>> {
     let given = config.system().split_once(':').map_or("", |(_, options)| options);
-    let mut options = table.options.clone();
+    let mut options = options.clone();
     options.retain(|name, _| !given.split(',').any(|pair| pair.split('=').next() == Some(name)));
     options
 }

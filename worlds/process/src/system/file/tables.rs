@@ -163,6 +163,9 @@ pub struct SearchTable {
     /// them. Default: none.
     #[serde(default)]
     pub vary: Vec<Spanned<String>>,
+    /// The option that sets the election timeout. Most walks take one of its other `values`, which must be shorter.
+    /// Default: none.
+    pub election: Option<Spanned<String>>,
     /// The numbers of nodes that the search tries. Default: the number in the file.
     #[serde(default)]
     pub nodes: Vec<Spanned<u16>>,
