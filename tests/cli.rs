@@ -315,9 +315,9 @@ fn run_directory_can_be_rechecked_and_rerun() {
     assert_eq!(code(&output), i32::from(judged.verdict.exit_code));
     let start = text(&output.stderr).lines().take(4).collect::<Vec<_>>().join("\n");
     assert!(start.starts_with("seed 5\ntesting "), "{start}");
-    for part in ["the workload register\nfaults: ", "\nthis takes about "] {
-        assert!(start.contains(part), "{start}");
-    }
+    assert!(start.contains("the workload register\nfaults: "), "{start}");
+    let progress = text(&output.stderr);
+    assert!(progress.contains("\nthis takes about "), "{progress}");
     assert_eq!(verdict(&judged, "linearizable"), Outcome::Pass, "{judged:?}");
     assert_eq!(verdict(&judged, "harness"), Outcome::Pass, "{judged:?}");
     assert_eq!(verdict(&judged, "no-crash"), Outcome::Pass, "{judged:?}");

@@ -97,6 +97,70 @@ fn interrupted_installation_shows_a_file_that_is_deleted_before_its_replacement_
         out.contains("entries are missing between the snapshot and the log"),
         "{out}"
     );
+
+    let page = fs::read_to_string(dir.path().join("runs/run/latest/report.html")).expect("a report");
+    assert!(page.contains(" in the snapshot of n"));
+}
+
+#[test]
+fn interrupted_upgrade_shows_a_migration_that_is_not_atomic() {
+    let Some(dir) = store() else { return };
+    // The new snapshot is created, written and synced in six steps. The old one is deleted in the next two.
+    let upgrades = ["{ connect = 'all', interrupt = 'upgrade:kill:node', steps = 7 }"; 3].join(", ");
+    let moves = format!("{{ connect = 'with-leader', linger = 2.0 }}, {upgrades}");
+    let sequence = format!("rest = '1h'\nsteps = [{{ fault = 'majority-walk', for = '10s' }}]\nmoves = [{moves}]");
+    fs::write(dir.path().join("moves.toml"), sequence).expect("written");
+
+    let run = RUN.replace("majority-walk", "moves.toml").replace("volatile", "real");
+    let run = format!("{run} --time-limit 12s --upgrade-to version=2 --system store.toml:snapshot_every=4,version=1");
+    tribunal(dir.path(), 0, &run);
+    let reached = &read_json(&dir.path().join("runs/run/latest/results.json"))["course"]["situations"];
+    assert_eq!(reached[0], "upgrade:kill:node");
+
+    // The node refuses to start without its snapshot, or else loses writes.
+    tribunal(dir.path(), 1, &format!("{run},bug=delete-then-rename"));
+    let page = fs::read_to_string(dir.path().join("runs/run/latest/report.html")).expect("a report");
+    assert!(page.contains(", after delete snapshot on n"));
+}
+
+/// Lets the search take this election timeout, in seconds.
+fn name_election_option(dir: &Path, short: &str) {
+    let option = format!("election = {{ default = '0.4', values = ['0.4', '{short}'] }}");
+    edit_system_file(
+        dir,
+        "[options]",
+        &format!("search.election = 'election'\n[options]\n{option}"),
+    );
+    edit_system_file(dir, "[node]", "[node]\nenv.ELECTION_TIMEOUT = '{option.election}'");
+}
+
+#[test]
+fn most_walks_of_a_search_have_short_elections_unless_the_user_has_set_them() {
+    let Some(dir) = copy_store("") else { return };
+    name_election_option(dir.path(), "0.1");
+    let shortened = |system: &str, short: &str| {
+        let tests = tribunal(dir.path(), 0, &format!("search -q --list --seed 1 --system {system}"));
+        let (walks, others): (Vec<_>, Vec<_>) = tests.lines().partition(|test| test.starts_with("majority-walk: "));
+        assert!(others.iter().all(|test| !test.contains(short)), "{tests}");
+        Vec::from_iter(walks.iter().take(3).map(|test| test.contains(short)))
+    };
+
+    assert_eq!(shortened("store.toml", "election=0.1"), [false, true, true]);
+    assert_eq!(shortened("store.toml:election=0.4", "election=0.1"), [false; 3]);
+    assert_eq!(shortened("builtin", "--election-timeout 150ms"), [false, true, true]);
+    assert_eq!(shortened("builtin --election-timeout 2s", "150ms"), [false; 3]);
+}
+
+#[test]
+#[ignore = "full tier: a search of four minutes"]
+fn store_that_stalls_only_with_short_elections_passes_the_search() {
+    let Some(dir) = copy_store("") else { return };
+    name_election_option(dir.path(), "0.00001");
+    let search = "search --system store.toml --nemesis majority-walk --workload register --seed 1 --budget 4m --jobs 2";
+    tribunal(dir.path(), 0, &format!("{search} --out found"));
+
+    let runs = fs::read_to_string(dir.path().join("found/runs.jsonl")).expect("the results");
+    assert!(runs.contains("with short elections, "), "{runs}");
 }
 
 #[test]
@@ -105,6 +169,7 @@ fn situation_that_the_system_rules_out_is_rejected_with_its_setting() {
     for (name, remedy) in [
         ("handover", "declare `[fault.transfer-leader]`"),
         ("member-change:kill", "search.tolerates.member_changes"),
+        ("upgrade", "pass `--upgrade-to`"),
         ("snapshots", "did you mean \"snapshot\""),
     ] {
         let mut command = std::process::Command::new(program());
@@ -116,11 +181,11 @@ fn situation_that_the_system_rules_out_is_rejected_with_its_setting() {
 }
 
 #[test]
-#[ignore = "full tier: a search of eight minutes"]
+#[ignore = "full tier: a search of ten minutes"]
 fn search_observes_every_situation_that_the_file_allows() {
     let Some(dir) = store() else { return };
     let search =
-        "search --system store.toml --nemesis majority-walk --workload register --seed 1 --budget 8m --out found";
+        "search --system store.toml --nemesis majority-walk --workload register --seed 1 --budget 10m --out found";
     let out = tribunal(dir.path(), 0, &format!("{search} -v"));
 
     let summary = read_json(&dir.path().join("found/summary.json"));

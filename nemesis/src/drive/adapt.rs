@@ -68,6 +68,8 @@ pub struct AdaptiveTiming<'a> {
     last_kill_end: Duration,
     delay: Duration,
     delay_max: Duration,
+    /// The delay up to which a walk may take longer. The other waits go beyond it, since the verdict needs them.
+    allowance: Duration,
 }
 
 impl<'a> AdaptiveTiming<'a> {
@@ -83,6 +85,7 @@ impl<'a> AdaptiveTiming<'a> {
             last_kill_end: Duration::ZERO,
             delay: Duration::ZERO,
             delay_max: Duration::MAX,
+            allowance: Duration::MAX,
         }
     }
 
@@ -92,7 +95,18 @@ impl<'a> AdaptiveTiming<'a> {
         Self { delay_max, ..self }
     }
 
-    /// Returns the part of a wait that this limit leaves.
+    /// Lets a walk take longer only while all waits together stay within this time.
+    #[must_use]
+    pub fn with_allowance(self, allowance: Duration) -> Self {
+        Self { allowance, ..self }
+    }
+
+    /// Returns the time that a walk of this length may add.
+    pub(super) fn extension(&self, length: Duration) -> Option<Duration> {
+        self.shortened(Some(length.min(self.allowance.saturating_sub(self.delay))))
+    }
+
+    /// Returns the part of a wait that the limit leaves.
     pub(super) fn shortened(&self, wait: Option<Duration>) -> Option<Duration> {
         let left = self.delay_max.saturating_sub(self.delay);
         wait.map(|wait| wait.min(left)).filter(|wait| !wait.is_zero())

@@ -33,7 +33,9 @@ pub(crate) struct Agenda {
 }
 
 impl Agenda {
-    pub(super) fn new(rng: ChaCha8Rng, first: Vec<Situation>, possible: Vec<Situation>) -> Self {
+    pub(super) fn new(rng: ChaCha8Rng, first: Vec<Situation>, mut possible: Vec<Situation>) -> Self {
+        // Each node is upgraded only once, so a walk cannot keep drawing those.
+        possible.retain(|one| one.activity != Activity::Upgrade);
         Self {
             rng,
             first: first.into(),
@@ -49,13 +51,22 @@ impl Agenda {
         !self.first.is_empty()
     }
 
+    /// Returns true if the walk has yet to interrupt an upgrade.
+    pub(crate) fn needs_upgrade(&self) -> bool {
+        self.first.iter().any(|one| one.activity == Activity::Upgrade)
+    }
+
     /// Returns the moves of the next situation, if the store allows any.
     pub(super) fn next_moves(&mut self) -> Option<Vec<Move>> {
         if self.deck.is_empty() {
             self.deck.clone_from(&self.possible);
             self.deck.shuffle(&mut self.rng);
-            self.deck
-                .sort_by_key(|one| (one.fault == FaultKind::Kill, one.aim == Aim::Node));
+
+            // A short walk gets only a few turns, and public stores have most of their bugs in snapshots.
+            self.deck.sort_by_key(|one| {
+                let is_snapshot = one.is_crash() && one.activity == Activity::Snapshot;
+                (one.fault == FaultKind::Kill, one.aim == Aim::Node, is_snapshot)
+            });
         }
         let situation = self.first.pop_front().or_else(|| self.deck.pop())?;
 
@@ -91,10 +102,12 @@ impl Agenda {
         } else {
             [0.3, 1.5, 1.5]
         };
+        // A node that misses many writes gets a snapshot, which would replace its migrated data unseen.
+        let has_load = rng.random() && situation.activity != Activity::Upgrade;
         let interrupt = Move {
             interruption: Some(interruption),
             linger: lengths[rng.random_range(0..lengths.len())],
-            load: if rng.random() { Load::Mixed } else { Load::Quiet },
+            load: if has_load { Load::Mixed } else { Load::Quiet },
             ..Move::new(Connect::All)
         };
         let need = Move {

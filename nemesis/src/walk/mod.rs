@@ -183,7 +183,7 @@ impl WalkResult {
 
 /// The control of real processes that interruptions need.
 pub trait NodeControl {
-    /// While this is set, the end of a kill does not wait until its nodes are ready.
+    /// While this is set, the end of a kill does not wait until its nodes are ready, and only the end of an upgrade starts its node.
     fn set_hurried(&self, is_hurried: bool);
 
     /// Returns true if the nodes' disks can hold operations.

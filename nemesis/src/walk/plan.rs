@@ -3,7 +3,7 @@
 //! The walk consists of rounds, with an audit after each. A round is an opening, and mostly a few terms under load. In many
 //! openings no client writes, because a committed write repairs most of what an unfinished term leaves behind.
 //!
-//! Once every opening has had its turn, every other round interrupts an activity instead.
+//! Once every opening has had its turn, a few rounds interrupt an activity instead, and then every other one does.
 //!
 //! All times are multiples of the store's failover time.
 
@@ -24,6 +24,9 @@ const STREAM: u64 = 9 << 32;
 
 /// The length of a rush that only has to fill the links.
 pub(crate) const SHORT_RUSH: f64 = 0.1;
+
+/// The number of interruptions for which a walk may take longer, unless it was asked for certain ones.
+const SITUATIONS_MIN: usize = 3;
 
 /// The openings that every store gets.
 const OPENINGS: [(Opening, &str); 8] = [
@@ -98,6 +101,7 @@ pub(crate) struct WalkPlan {
     cycles: u32,
     pub agenda: Agenda,
     is_turn_of_situation: bool,
+    situation_rounds: usize,
     /// The node of the last interruption, which the next majority must have.
     needed: Option<NodeId>,
     repertoire: Repertoire,
@@ -134,6 +138,7 @@ impl WalkPlan {
                 repertoire.situations.clone(),
             ),
             is_turn_of_situation: false,
+            situation_rounds: 0,
             needed: None,
             nodes: rng(STREAM + 1),
             connected: members.clone(),
@@ -149,10 +154,12 @@ impl WalkPlan {
         self.cycles > u32::from(!self.openings.is_empty())
     }
 
-    /// Returns true if the walk has made the moves for which it may take longer: the first situations, or else the openings.
+    /// Returns true if the walk has made the moves for which it may take longer: the first situations, or else the
+    /// openings and a few situations.
     pub(crate) fn has_done_its_duty(&self) -> bool {
+        let situations = self.repertoire.situations.len().min(SITUATIONS_MIN);
         match self.repertoire.first_situations.is_empty() {
-            true => self.has_used_all_openings(),
+            true => self.has_used_all_openings() && self.situation_rounds >= situations,
             false => !self.agenda.has_first(),
         }
     }
@@ -168,10 +175,12 @@ impl WalkPlan {
     pub(crate) fn next_round(&mut self) -> Round {
         let has_done_its_duty = self.has_done_its_duty();
         self.is_turn_of_situation = has_done_its_duty && !self.is_turn_of_situation;
-        let is_requested = !has_done_its_duty && !self.repertoire.first_situations.is_empty();
-        if (is_requested || self.is_turn_of_situation)
+        let is_due = self.has_used_all_openings() || !self.repertoire.first_situations.is_empty();
+        if (is_due && !has_done_its_duty || self.is_turn_of_situation)
             && let Some(mut moves) = self.agenda.next_moves()
         {
+            self.situation_rounds += 1;
+
             // Some damage shows only once its node leads.
             moves.extend(self.rounds.random_bool(0.3).then(|| self.busy_term()));
             return Round { moves, opening: None };

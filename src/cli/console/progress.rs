@@ -166,11 +166,13 @@ pub(crate) struct ProgressDisplay {
     /// The time at which the workload began, by the clock of the run.
     began: OnceLock<Duration>,
     violations: AtomicUsize,
+    /// False for one of many runs, whose time does not interest the user.
+    shows_forecast: bool,
 }
 
 impl ProgressDisplay {
     /// Creates a display for a run whose phase under faults has this length.
-    pub(crate) fn new(time_limit: Duration) -> Self {
+    pub(crate) fn new(time_limit: Duration, shows_forecast: bool) -> Self {
         let bar = new_progress_bar(Some(time_limit.as_millis() as u64), OPEN_ENDED);
         Self {
             bar: bar.inspect(|bar| bar.enable_steady_tick(Duration::from_millis(250))),
@@ -179,6 +181,7 @@ impl ProgressDisplay {
             time_limit,
             began: OnceLock::new(),
             violations: AtomicUsize::new(0),
+            shows_forecast,
         }
     }
 
@@ -223,6 +226,12 @@ impl Progress for ProgressDisplay {
     fn phase(&self, name: &'static str, description: &str) {
         self.bar.iter().for_each(|bar| bar.set_prefix(name));
         self.notice(description);
+    }
+
+    fn forecast(&self, line: &str) {
+        if self.shows_forecast {
+            self.notice(line);
+        }
     }
 
     fn violated(&self, violation: &Violation) {
@@ -318,7 +327,7 @@ mod tests {
         let bar = ProgressBar::hidden();
         let display = ProgressDisplay {
             bar: Some(bar.clone()),
-            ..ProgressDisplay::new(Duration::from_secs(10))
+            ..ProgressDisplay::new(Duration::from_secs(10), false)
         };
         let message_at = |seconds| {
             display.counts(Duration::from_secs(seconds), &Counts::default());

@@ -157,7 +157,8 @@ pub(crate) fn announce_and_run(
     for line in test.introduction() {
         status!("{}", printed(&line));
     }
-    run_with_progress(test, policy, trace)
+    let display = progress::ProgressDisplay::new(test.time_limit(), true);
+    run_with_display(&test, policy, trace, &display)
 }
 
 /// Runs one test until its end or Ctrl-C, and shows its progress. Returns the report and its directory.
@@ -167,17 +168,26 @@ pub(crate) fn run_with_progress(
     trace: Option<&Path>,
 ) -> anyhow::Result<(Report, PathBuf)> {
     let test = test.into();
+    let display = progress::ProgressDisplay::new(test.time_limit(), false);
+    run_with_display(&test, policy, trace, &display)
+}
+
+fn run_with_display(
+    test: &Test,
+    policy: &ExitPolicy,
+    trace: Option<&Path>,
+    display: &progress::ProgressDisplay,
+) -> anyhow::Result<(Report, PathBuf)> {
     interrupt::install_flag()?;
-    let display = progress::ProgressDisplay::new(test.time_limit());
     let result = match test.has_virtual_time() {
         true => interrupt::install_flag().and_then(|interrupted| {
-            let (report, dir, ended) = simulated::run_test(&test, policy, &display, &interrupted, trace.is_some())?;
+            let (report, dir, ended) = simulated::run_test(test, policy, display, &interrupted, trace.is_some())?;
             if let (Some(path), Some(bytes)) = (trace, &ended.trace) {
                 tribunal_history::output::write(path, &[], bytes).map_err(RunError::write(path))?;
             }
             Ok((report, dir))
         }),
-        false => interrupt::block_on(run_processes(&test, policy, &display, Box::pin(wait_for_interrupt()))),
+        false => interrupt::block_on(run_processes(test, policy, display, Box::pin(wait_for_interrupt()))),
     };
 
     display.finish();

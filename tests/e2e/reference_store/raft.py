@@ -1,5 +1,6 @@
 """Raft's elections, replication and catch-up. Every method of `Node` must be called with its lock held."""
 
+import os
 import random
 import threading
 import time
@@ -12,7 +13,7 @@ from protocol import Error, Message
 from storage import Storage
 
 # Times are in seconds.
-ELECTION_TIMEOUT = 0.4
+ELECTION_TIMEOUT = float(os.environ.get("ELECTION_TIMEOUT", "0.4"))
 QUORUM_TIMEOUT = 0.8
 LEASE_TIME = 0.08
 REPLY_LEASE_TIME = 0.25

@@ -66,12 +66,18 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
 
         // A fault must be able to hit a node that is still starting.
         self.link.set_hurried(true);
+        let mut upgraded = None;
         let node = match aimed.situation.activity {
             activity if activity.is_requested() => self.interrupt_request(plan, next, aimed).await,
             activity => {
                 let scene = match activity {
                     Activity::Election => self.begin_election(plan, aimed).await,
                     Activity::Recovery => self.begin_recovery(plan, aimed).await,
+                    Activity::Upgrade => {
+                        let scene = self.begin_upgrade(plan, aimed).await;
+                        upgraded = scene.as_ref().map(|scene| scene.node);
+                        scene
+                    }
                     Activity::FileOperation => self.begin_file_operation(plan, aimed).await,
                     _ => self.begin_return(plan, aimed).await,
                 };
@@ -80,6 +86,9 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
         };
         self.release_brakes().await;
         self.link.set_hurried(false);
+        if let Some(upgraded) = upgraded {
+            self.audit_upgrade(plan, upgraded).await;
+        }
         self.find_leader().await;
 
         plan.note_interruption(aimed, node);
@@ -174,15 +183,27 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
     async fn begin_recovery(&mut self, plan: &mut WalkPlan, aimed: Interruption) -> Option<Scene> {
         let mut nodes = plan.targets(self.leader).into_iter();
         let (kill, node) = nodes.find_map(|node| Some((self.allowed_fault(FaultKind::Kill, &[node], &[])?, node)))?;
-        let peer = self.peer_of(node);
 
         // The writes that are in flight give the recovery something to do.
         self.set_load(Load::Mixed);
         self.wait(FALL_BEHIND, |_| false).await;
         let kill = self.start(kill, vec![node]).await?;
+        self.step_into_start(plan, kill, aimed).await
+    }
+
+    async fn begin_upgrade(&mut self, plan: &mut WalkPlan, aimed: Interruption) -> Option<Scene> {
+        let node = self.take_outdated(plan)?;
+        let upgrade = self.start_upgrade(node).await?;
+        self.step_into_start(plan, upgrade, aimed).await
+    }
+
+    /// Ends the fault that keeps a node down, and holds that node while it starts.
+    async fn step_into_start(&mut self, plan: &mut WalkPlan, down: FaultHandle, aimed: Interruption) -> Option<Scene> {
+        let node = down.nodes()[0];
+        let peer = self.peer_of(node);
         self.set_traps(&[node]);
-        self.stop(Some(kill.clone())).await;
-        kill.is_proved().then_some(())?;
+        self.stop(Some(down.clone())).await;
+        down.is_proved().then_some(())?;
 
         let has_recovered = |link: &WalkLink<'_>| !link.store.is_starting();
         if let Some((_, kind)) = self
@@ -298,7 +319,9 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
             self.release_brakes().await;
             match activity {
                 Activity::Election => self.await_election().await,
-                Activity::Recovery => _ = self.wait(ACTIVITY_WITHIN, |link| !link.store.is_starting()).await,
+                Activity::Recovery | Activity::Upgrade => {
+                    self.wait(ACTIVITY_WITHIN, |link| !link.store.is_starting()).await;
+                }
                 Activity::MemberChange => self.complete_change(plan).await,
                 Activity::Handover => {}
                 _ => _ = self.wait(self.scaled(0.1), |_| false).await,

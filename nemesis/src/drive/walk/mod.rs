@@ -21,6 +21,7 @@ use crate::handle::FaultHandle;
 use crate::target::{FaultError, Target};
 use crate::wait::Watch;
 use crate::walk::plan::{Connect, Move, Repertoire, Round, SHORT_RUSH, Until, WalkPlan};
+use crate::walk::situation::Activity;
 use crate::walk::{Load, NODES_MIN, Order, WalkLink, is_walk};
 
 /// The interval for what sends no event. It is short, because a move must come before the next message or sync.
@@ -79,7 +80,7 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
             .moves
             .is_empty()
             .then_some(planned_end.saturating_sub(self.now()));
-        let extension = self.timing.as_ref().and_then(|timing| timing.shortened(length));
+        let extension = self.timing.as_ref().and_then(|timing| timing.extension(length?));
         let mut walker = Walker {
             planned_end,
             deadline: planned_end + extension.unwrap_or_default(),
@@ -100,6 +101,7 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
             claimed: None,
             change: None,
             wiped: None,
+            outdated: Vec::new(),
             brakes: stepping::Brakes::default(),
             interrupted_operations: BTreeSet::new(),
             leader: None,
@@ -164,6 +166,8 @@ struct Walker<'w, 'a, 't, E, T> {
     change: Option<FaultHandle>,
     /// The only node that may lose its data, since the walk cannot always see whether it has recovered it.
     wiped: Option<NodeId>,
+    /// The nodes that have not had their turn to be upgraded.
+    outdated: Vec<NodeId>,
     brakes: stepping::Brakes,
     /// The kinds of file operation under load at which an interruption has begun.
     interrupted_operations: BTreeSet<String>,
@@ -198,10 +202,13 @@ impl<'w, E: Env, T: Target> Walker<'w, '_, '_, E, T> {
             self.repertoire(),
         );
         let mut rounds = 0;
-        let mut outdated = self.driver.outdated_nodes(self.link);
+        self.outdated = self.driver.outdated_nodes(self.link);
         // Each mix of versions gets a round, even if that takes longer than the time limit.
-        while !self.is_over() || !outdated.is_empty() && !self.is_stopped() {
-            let is_upgrading = self.upgrade_next(&mut plan, &mut outdated).await;
+        while !self.is_over() || !self.outdated.is_empty() && !self.is_stopped() {
+            let mut written = self.link.rules.moves.iter().filter_map(|one| one.interruption);
+            let has_written_upgrade = written.any(|one| one.situation.activity == Activity::Upgrade);
+            let saves_upgrades = (plan.agenda.needs_upgrade() || has_written_upgrade) && !self.is_over();
+            let is_upgrading = !saves_upgrades && self.upgrade_next(&mut plan).await;
             let written = Some(self.link.rules.moves.clone()).filter(|moves| !moves.is_empty());
             let round = written.map_or_else(|| plan.next_round(), |moves| Round { moves, opening: None });
             for (count, next) in (1..).zip(round.moves) {

@@ -9,6 +9,7 @@ use tribunal_env::Env;
 use tribunal_history::{Fault, FaultKind, NodeId};
 
 use super::{PATIENCE, Walker};
+use crate::handle::FaultHandle;
 use crate::target::Target;
 use crate::walk::plan::{Connect, Operation, WalkPlan};
 use crate::walk::{Load, NODES_MIN, Order};
@@ -74,43 +75,52 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
         false
     }
 
-    /// Upgrades one of the `outdated` nodes on a connected cluster. Returns false if there is none.
-    pub(super) async fn upgrade_next(&mut self, plan: &mut WalkPlan, outdated: &mut Vec<NodeId>) -> bool {
-        let first = plan
-            .targets(self.leader)
-            .into_iter()
-            .find(|node| outdated.contains(node));
-        let Some(node) = first.or(outdated.first().copied()) else {
+    /// Upgrades the next node on a connected cluster. Returns false if none is left.
+    pub(super) async fn upgrade_next(&mut self, plan: &mut WalkPlan) -> bool {
+        let Some(node) = self.take_outdated(plan) else {
             return false;
         };
-        outdated.retain(|other| *other != node);
 
         plan.advance(Connect::All, None);
         self.connect_all().await;
         self.await_service(self.scaled(PATIENCE)).await;
-        if let Some(fault) = self
-            .allowed_fault(FaultKind::Upgrade, &[node], &[])
-            .filter(|_| !self.is_stopped())
-        {
-            // A node that misses many writes gets a snapshot, which would replace its migrated data unseen.
-            self.set_load(Load::Quiet);
-            let upgrade = self.start(fault, vec![node]).await;
-            if upgrade.is_some() {
-                self.driver.rollout.note_upgrade(node);
-            }
-            self.stop(upgrade).await;
-            self.wait(START_WITHIN, |link| !link.store.is_starting()).await;
-
-            self.set_load(Load::Mixed);
-            self.await_new_member(node).await;
-
-            // Each write of the walk adds a key to the next audit.
-            self.set_load(Load::Probes);
-            self.driver.order_audits(self.link);
-            self.driver.await_orders(self.link).await;
-            self.audit(plan, false).await;
+        if let Some(upgrade) = self.start_upgrade(node).await {
+            self.stop(Some(upgrade)).await;
+            self.audit_upgrade(plan, node).await;
         }
         true
+    }
+
+    pub(super) fn take_outdated(&mut self, plan: &mut WalkPlan) -> Option<NodeId> {
+        let mut targets = plan.targets(self.leader).into_iter();
+        let first = targets.find(|node| self.outdated.contains(node));
+        let node = first.or(self.outdated.first().copied())?;
+        self.outdated.retain(|other| *other != node);
+        Some(node)
+    }
+
+    pub(super) async fn start_upgrade(&mut self, node: NodeId) -> Option<FaultHandle> {
+        let fault = self.allowed_fault(FaultKind::Upgrade, &[node], &[]);
+        let fault = fault.filter(|_| !self.is_stopped())?;
+
+        // A node that misses many writes gets a snapshot, which would replace its migrated data unseen.
+        self.set_load(Load::Quiet);
+        let upgrade = self.start(fault, vec![node]).await?;
+        self.driver.rollout.note_upgrade(node);
+        Some(upgrade)
+    }
+
+    /// Waits for a node that was just upgraded, and reads all keys on it.
+    pub(super) async fn audit_upgrade(&mut self, plan: &mut WalkPlan, node: NodeId) {
+        self.wait(START_WITHIN, |link| !link.store.is_starting()).await;
+        self.set_load(Load::Mixed);
+        self.await_new_member(node).await;
+
+        // Each write of the walk adds a key to the next audit.
+        self.set_load(Load::Probes);
+        self.driver.order_audits(self.link);
+        self.driver.await_orders(self.link).await;
+        self.audit(plan, false).await;
     }
 
     /// Waits on a connected cluster until the member change is complete, and goes on with the new members.

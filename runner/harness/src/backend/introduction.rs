@@ -1,29 +1,22 @@
 //! The lines with which a run introduces itself.
 
-use std::time::Duration;
-
 use itertools::Itertools as _;
 use tribunal_history::FaultKind;
 use tribunal_history::text::listed;
 
 use super::Test;
 use crate::config::spec::RunSpec;
+use crate::execution::forecast::announcement;
 use crate::support::counted;
 
 /// Largest number of faults that are named.
 const FAULTS_NAMED_MAX: usize = 6;
 
-/// The usual time for the start of a cluster, its recovery and the checks.
-const OVERHEAD: Duration = Duration::from_secs(3);
-
-/// The usual time for the probes of the quorum, or for partial partitions.
-const PROBES: Duration = Duration::from_secs(12);
-
 #[doc(hidden)]
 impl Test {
-    /// Returns three lines: what is tested, under which faults, and about how long that takes.
+    /// Returns what is tested, and under which faults. A third line has the time, unless that depends on the store's pace.
     #[doc(hidden)]
-    pub fn introduction(&self) -> [String; 3] {
+    pub fn introduction(&self) -> Vec<String> {
         let spec = &self.spec;
         let subject = format!(
             "testing {} on {}, with {} and the workload {}",
@@ -32,7 +25,8 @@ impl Test {
             counted(spec.clients.count as usize, "client"),
             spec.clients.workload.name()
         );
-        [subject, format!("faults: {}", faults(spec)), duration(spec)]
+        let lines = [subject, format!("faults: {}", faults(spec))];
+        lines.into_iter().chain(duration(spec)).collect()
     }
 }
 
@@ -83,27 +77,13 @@ fn faults(spec: &RunSpec) -> String {
     }
 }
 
-fn duration(spec: &RunSpec) -> String {
-    if spec.kind.is_simulated() {
-        return format!("this simulates {}", humantime::format_duration(spec.time_limit));
-    }
-
-    let probes = u32::from(spec.config.quorum.is_some()) + u32::from(spec.config.partial_partitions);
-    let usual = spec.time_limit.saturating_add(OVERHEAD + PROBES * probes);
-    let may_take_longer = spec.nemesis.adaptive_timing.is_some() || spec.kind.is_crash();
-    let condition = if may_take_longer {
-        ", or longer on a slow store"
-    } else {
-        ""
-    };
-    format!("this takes about {}{condition}", rounded(usual))
-}
-
-/// Rounds a time as coarsely as an estimate deserves.
-fn rounded(time: Duration) -> String {
-    match time.as_secs() {
-        seconds @ ..100 => format!("{} s", seconds.max(1).next_multiple_of(5)),
-        seconds @ ..7_200 => format!("{} minutes", (seconds + 30) / 60),
-        seconds => format!("{} hours", seconds.saturating_add(1_800) / 3_600),
+fn duration(spec: &RunSpec) -> Option<String> {
+    match &spec.kind {
+        kind if kind.is_simulated() => Some(format!(
+            "this simulates {}",
+            humantime::format_duration(spec.time_limit)
+        )),
+        kind if kind.is_crash() => Some(announcement(spec.time_limit)),
+        _ => None,
     }
 }

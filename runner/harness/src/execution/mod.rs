@@ -5,6 +5,7 @@ pub(crate) mod bursts;
 pub(crate) mod fail_fast;
 pub(crate) mod fault_target;
 pub mod first_requests;
+pub(crate) mod forecast;
 pub mod inspection;
 pub(crate) mod phases;
 mod progress;

@@ -54,6 +54,10 @@ pub trait Progress: Send + Sync {
         self.notice(description);
     }
 
+    /// Called once the cluster has started, with a line that says how long the run takes from then on.
+    #[doc(hidden)]
+    fn forecast(&self, _line: &str) {}
+
     /// Called several times a second with the counts so far.
     fn counts(&self, _elapsed: Duration, _counts: &Counts) {}
 

@@ -34,6 +34,16 @@ impl RestartFaults {
                 node.is_upgraded = true;
             }
         }
+
+        // The caller wants to interrupt the start, so it decides when that comes.
+        let is_hurried = supervisor.lock().is_hurried;
+        if let (&[node], true) = (nodes, is_upgrade && is_hurried) {
+            let took = supervisor.terminate(node).await.map_err(fault_error)?.as_millis();
+            let proof = format!("{node} ended after {took} ms, to start as {}", layout.system(true));
+            self.0.add(fault, nodes, proof);
+            return Ok(());
+        }
+
         let mut proofs = Vec::new();
         for &node in nodes {
             let before = supervisor.lock().node(node).incarnation;

@@ -47,12 +47,22 @@ impl RunSpec {
 
         let requirements = [
             (
-                self.capabilities.require(BackendFeature::Triggers).is_ok() && !self.system.may_hold_old_data,
+                self.capabilities.require(BackendFeature::Triggers).is_ok()
+                    && !self.kind.is_simulated()
+                    && !self.system.may_hold_old_data,
                 "it needs real processes that Tribunal starts",
             ),
             (
-                self.may_operate() && self.nemesis.triggers.is_empty(),
-                "it cannot be combined with --max-outage, --upgrade-to or triggers",
+                self.config.max_outage.is_none() && self.nemesis.triggers.is_empty(),
+                "it cannot be combined with --max-outage or triggers",
+            ),
+            (
+                self.may_operate() || !activity.is_requested(),
+                "it cannot be combined with --upgrade-to",
+            ),
+            (
+                self.cluster.upgrade_to.is_some() || !is(Activity::Upgrade),
+                "pass `--upgrade-to`",
             ),
             (
                 !needs_restarts || has_fault(FaultKind::Kill) && self.may_restart_nodes(),

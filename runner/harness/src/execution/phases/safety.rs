@@ -20,6 +20,7 @@ use crate::checks::observations::Observations;
 use crate::config::capabilities::ReplicaComparison;
 use crate::execution::Stage;
 use crate::execution::bursts::LoadControl;
+use crate::execution::forecast::{Forecast, announcement};
 use crate::execution::inspection::Expectation;
 use crate::execution::timing::RunObserver;
 use crate::support::nanos;
@@ -46,6 +47,10 @@ impl<W: World> PhaseRunner<'_, W> {
         self.inspector.read_idle_stacks(self.cluster).await;
         let _expected = self.inspector.expect(Expectation::Writes, self.recorder);
 
+        let forecast = Forecast::new(self.spec, self.recorder.since_first_start());
+        if !self.spec.kind.is_simulated() && !self.spec.kind.is_crash() {
+            self.progress.forecast(&announcement(forecast.total));
+        }
         self.progress.stage(Stage::Safety);
         self.begin_phase(Phase::Safety);
         if let Some(first) = clients.first_mut() {
@@ -89,7 +94,10 @@ impl<W: World> PhaseRunner<'_, W> {
             .with_control(control.as_ref().map(|control| control as _));
         let faults_and_workload = async {
             let nemesis_result = match &is_over {
-                Some(is_over) => self.run_adaptive_nemesis(&mut nemesis, schedule, &link, is_over).await,
+                Some(is_over) => {
+                    let plan = (schedule, forecast.allowance);
+                    self.run_adaptive_nemesis(&mut nemesis, plan, &link, is_over).await
+                }
                 None => drive(&mut nemesis, (schedule, None), None, limit, self.ends_workload).await,
             };
 
@@ -166,7 +174,7 @@ impl<W: World> PhaseRunner<'_, W> {
     async fn run_adaptive_nemesis(
         &self,
         nemesis: &mut RunNemesis<W>,
-        schedule: &Schedule,
+        (schedule, allowance): (&Schedule, Duration),
         link: &WalkLink<'_>,
         is_over: &AtomicBool,
     ) -> NemesisResult {
@@ -183,7 +191,7 @@ impl<W: World> PhaseRunner<'_, W> {
                 .spec
                 .nemesis
                 .adaptive_timing
-                .map(|bounds| bounds.to_adaptive_timing(&observer));
+                .map(|bounds| bounds.to_adaptive_timing(&observer).with_allowance(allowance));
             let nemesis_result = drive(
                 nemesis,
                 (schedule, timing.as_mut()),

@@ -8,7 +8,7 @@ use tribunal_history::fault::FaultRole;
 use tribunal_history::report::{FaultSummary, LeaderSpan};
 use tribunal_history::status::{NodeRole, Status, StatusSample};
 use tribunal_history::time::moment;
-use tribunal_history::{Event, FaultKind, NodeEvent, NodeId, NodeState};
+use tribunal_history::{Event, FaultKind, NemesisAction, NodeEvent, NodeId, NodeState};
 use tribunal_nemesis::walk::is_walk;
 use tribunal_reports::{LaneNode, ProcessState, StepKind, describe_fault};
 use tribunal_world_process::cluster::PowerLoss;
@@ -86,6 +86,7 @@ impl<'a> ClusterCourse<'a> {
             nodes,
         };
         course.add_faults(records.faults);
+        course.add_interruptions(records.events);
         changes.for_each(|change| course.add_process_change(change, records));
         records.samples.iter().for_each(|sample| course.add_sample(sample));
         course.add_elections();
@@ -186,6 +187,26 @@ impl<'a> ClusterCourse<'a> {
                 actors: fault.nodes.clone(),
                 text: format!("{name}, until {end}"),
             });
+        }
+    }
+
+    /// Of the faults of a walk, only an interruption begins with a reason: the moment that it has hit.
+    fn add_interruptions(&mut self, events: &[Event]) {
+        for event in events {
+            if let Event::Nemesis(start) = event
+                && start.action == NemesisAction::Start
+                && FaultRole::of(start.step, &start.fault) == FaultRole::WalkMove
+                && !start.detail.is_empty()
+            {
+                let step = Step {
+                    time_ns: start.time_ns,
+                    kind: StepKind::Fault,
+                    actors: start.nodes.clone(),
+                    text: format!("{} {} came {}", start.kind, start.nodes.iter().join(", "), start.detail),
+                };
+                self.oddities.push(step.clone());
+                self.steps.push(step);
+            }
         }
     }
 
