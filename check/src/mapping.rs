@@ -1,9 +1,9 @@
 //! Loads the argument of `--mapping`.
 
-use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
+use tribunal_history::encoding::read_text;
 use tribunal_history::import::Mapping;
 
 /// Largest mapping file, in bytes.
@@ -16,11 +16,9 @@ pub fn load(argument: &str) -> anyhow::Result<Mapping> {
         let inline: toml::Value = format!("{{{argument}}}").parse().ok().context(example)?;
         inline.try_into()?
     } else {
-        let file = fs::metadata(argument).context("cannot read the file")?;
-        if !file.is_file() || file.len() > FILE_BYTES_MAX {
-            bail!("expected a TOML file of at most {FILE_BYTES_MAX} bytes");
-        }
-        fs::read_to_string(argument).context("cannot read the file")?.parse()?
+        read_text(Path::new(argument), FILE_BYTES_MAX)
+            .context("cannot read the file")?
+            .parse()?
     };
     let mut mapping = Mapping::default();
     for (table, entries) in &document {

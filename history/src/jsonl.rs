@@ -13,6 +13,7 @@ use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
 
 use crate::check_settings::CheckSettings;
+use crate::encoding::{decode, invalid_utf8_message};
 use crate::event::Event;
 use crate::record::{Record, RecordError};
 
@@ -186,7 +187,7 @@ impl Reader {
         let lines: Box<dyn BufRead + Send> = if head.starts_with(&[0x1f, 0x8b]) {
             Box::new(BufReader::with_capacity(1 << 16, MultiGzDecoder::new(raw)))
         } else {
-            Box::new(raw)
+            Box::new(BufReader::with_capacity(1 << 16, decode(raw)))
         };
         let mut reader = Self {
             path: path.to_owned(),
@@ -199,8 +200,7 @@ impl Reader {
         };
         while reader.next_line()? && is_comment(&reader.text) {}
         let head = String::from_utf8_lossy(&reader.text);
-        // Some editors write a byte-order mark.
-        reader.settings = parse_header(head.trim_start_matches('\u{feff}')).map_err(|source| ReadError::Header {
+        reader.settings = parse_header(&head).map_err(|source| ReadError::Header {
             path: path.to_owned(),
             source,
         })?;
@@ -342,18 +342,6 @@ pub fn compress(path: &Path) -> io::Result<PathBuf> {
     encoder.finish()?.sync_data()?;
     std::fs::rename(&beside, &to)?;
     Ok(to)
-}
-
-/// Returns the message for the first byte that is not UTF-8.
-pub(crate) fn invalid_utf8_message(bytes: &[u8]) -> String {
-    let byte = match std::str::from_utf8(bytes) {
-        Err(error) => format!(" ({:#04x})", bytes[error.valid_up_to()]),
-        Ok(_) => String::new(),
-    };
-    format!(
-        "invalid UTF-8{byte}: the file may be in Latin-1 or another legacy encoding; convert it to UTF-8, for \
-         example with `iconv -f latin1 -t utf-8`"
-    )
 }
 
 #[cfg(test)]

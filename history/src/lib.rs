@@ -18,6 +18,8 @@ pub mod campaign;
 mod check_settings;
 #[doc(hidden)]
 pub mod crash;
+#[doc(hidden)]
+pub mod encoding;
 pub mod event;
 #[doc(hidden)]
 pub mod evidence;

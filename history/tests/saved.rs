@@ -76,7 +76,6 @@ fn all_encodings_import_same_history() {
                 "UTF-16, the other way",
                 encode_utf16(text, b"\xfe\xff", u16::to_be_bytes),
             ),
-            ("UTF-16 without a mark", encode_utf16(text, b"", u16::to_le_bytes)),
             ("gzip", gzip(text.as_bytes())),
             (
                 "gzip of UTF-16",

@@ -12,6 +12,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use tribunal_clients::redact_message;
 use tribunal_history::campaign::Accepted;
+use tribunal_history::encoding::read_text;
 use tribunal_history::names::with_suggestion;
 use tribunal_world_process::system::file::Spanned as Located;
 
@@ -157,7 +158,7 @@ impl CampaignFile {
     pub fn parse(path: &Path, text: String) -> Result<Self, FileError> {
         let source = Source {
             path: path.to_owned(),
-            text: text.trim_start_matches('\u{feff}').to_owned(),
+            text,
         };
         let wrong =
             |error: toml::de::Error| source.error(&error.span().unwrap_or(0..0), reword_toml_error(error.message()));
@@ -224,17 +225,10 @@ impl CampaignFile {
 
 /// Reads the text of a campaign file.
 pub(super) fn read(path: &Path) -> Result<String, FileError> {
-    let failed = |source| FileError::Read {
+    read_text(path, FILE_BYTES_MAX).map_err(|source| FileError::Read {
         path: path.to_owned(),
         source,
-    };
-    let size = std::fs::metadata(path).map_err(failed)?.len();
-    if size > FILE_BYTES_MAX {
-        return Err(failed(std::io::Error::other(format!(
-            "the file is too large for a campaign ({size} bytes)"
-        ))));
-    }
-    std::fs::read_to_string(path).map_err(failed)
+    })
 }
 
 /// Rewords an error of the TOML parser for users.

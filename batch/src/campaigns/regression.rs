@@ -324,7 +324,7 @@ mod tests {
             assert!(
                 std::fs::read_to_string(&regression.campaign)
                     .unwrap()
-                    .starts_with(existing)
+                    .starts_with(existing.trim_prefix('\u{feff}'))
             );
 
             let block = CampaignFile::load(&regression.campaign).unwrap().blocks.pop().unwrap();

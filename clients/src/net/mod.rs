@@ -30,7 +30,8 @@ pub type Stream = Box<dyn Io>;
 /// # Errors
 /// Returns an error if it cannot be read, or is not text.
 pub(crate) fn read_file(path: &Path) -> Result<String, ClientError> {
-    let text = std::fs::File::open(path).and_then(|file| io::read_to_string(io::Read::take(file, FILE_BYTES_MAX)));
+    let file = std::fs::File::open(path).map(encoding_rs_io::DecodeReaderBytes::new);
+    let text = file.and_then(|file| io::read_to_string(io::Read::take(file, FILE_BYTES_MAX)));
     text.map_err(|error| ClientError::Setting(format!("cannot read {}: {error}", path.display())))
 }
 

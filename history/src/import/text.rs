@@ -1,7 +1,7 @@
 //! Converts files to UTF-8, however they were saved.
 //!
-//! Detected are compression with gzip, byte-order marks, UTF-16 (which PowerShell writes) and lines that end with a
-//! carriage return alone. Unreadable files are reported with a remedy: an empty file, another compression, Jepsen's own
+//! Detected are compression with gzip, [encodings](crate::encoding) and lines that end with a carriage return alone.
+//! Unreadable files are reported with a remedy: an empty file, another compression, Jepsen's own
 //! binary file. Legacy code pages cannot be detected; the reader reports the first byte that is not UTF-8
 //! ([`invalid_utf8_message`]).
 
@@ -11,7 +11,8 @@ use std::path::Path;
 use flate2::bufread::MultiGzDecoder;
 
 use super::{HEAD_BYTES, ImportError};
-pub(super) use crate::jsonl::invalid_utf8_message;
+use crate::encoding;
+pub(super) use crate::encoding::invalid_utf8_message;
 
 /// A source without compression, in UTF-8 if it is text.
 pub(super) type DecodedSource = Box<dyn BufRead + Send>;
@@ -89,20 +90,13 @@ pub(super) fn open_decoded(path: &Path, source: impl Read + Send + 'static) -> R
             "this file is encoded in UTF-32: convert it to UTF-8, for example with `iconv -f utf-32 -t utf-8`",
         ));
     }
-    let (marks, is_little) = match *head.as_slice() {
-        [0xff, 0xfe, ..] => (2, Some(true)),
-        [0xfe, 0xff, ..] => (2, Some(false)),
-        [0xef, 0xbb, 0xbf, ..] => (3, None),
-        // Without a mark: ASCII characters, each with its zero byte.
-        [1..=127, 0, 1..=127, 0, ..] => (0, Some(true)),
-        [0, 1..=127, 0, 1..=127, ..] => (0, Some(false)),
-        _ => (0, None),
-    };
-    let rest = io::Cursor::new(head.split_off(marks)).chain(source);
-    Ok(match is_little {
-        Some(is_little) => Box::new(BufReader::with_capacity(HEAD_BYTES, Utf16Decoder::new(rest, is_little))),
-        None => Box::new(rest),
-    })
+    if let [1..=127, 0, 1..=127, 0, ..] | [0, 1..=127, 0, 1..=127, ..] = head[..] {
+        return Err(unreadable(
+            "this file is encoded in UTF-16 without a byte-order mark: convert it to UTF-8, for example with `iconv`",
+        ));
+    }
+    let decoded = encoding::decode(io::Cursor::new(head).chain(source));
+    Ok(Box::new(BufReader::with_capacity(HEAD_BYTES, decoded)))
 }
 
 /// Returns the text `head` followed by `rest`. If its lines end with a carriage return alone, they end with a line feed
@@ -129,76 +123,6 @@ impl<R: Read> Read for CarriageReturnConverter<R> {
         for byte in out[..read].iter_mut().filter(|byte| **byte == b'\r') {
             *byte = b'\n';
         }
-        Ok(read)
-    }
-}
-
-/// Converts UTF-16 to UTF-8.
-struct Utf16Decoder<R> {
-    source: R,
-    is_little: bool,
-    /// Bytes that are not decoded yet.
-    raw: Vec<u8>,
-    /// Decoded text, of which the first `given` bytes were returned.
-    text: String,
-    given: usize,
-}
-
-impl<R: Read> Utf16Decoder<R> {
-    fn new(source: R, is_little: bool) -> Self {
-        Self {
-            source,
-            is_little,
-            raw: Vec::new(),
-            text: String::new(),
-            given: 0,
-        }
-    }
-
-    /// Decodes the next part into `text`; nothing at the end.
-    fn decode_next_chunk(&mut self) -> io::Result<()> {
-        let wrong = |what| io::Error::new(io::ErrorKind::InvalidData, what);
-        self.text.clear();
-        self.given = 0;
-        let mut chunk = [0; 1 << 13];
-        while self.text.is_empty() {
-            let read = match self.source.read(&mut chunk) {
-                Ok(read) => read,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(error) => return Err(error),
-            };
-            if read == 0 {
-                return match self.raw.is_empty() {
-                    true => Ok(()),
-                    false => Err(wrong("the UTF-16 file ends in the middle of a character")),
-                };
-            }
-            self.raw.extend_from_slice(&chunk[..read]);
-            let unit = if self.is_little {
-                u16::from_le_bytes
-            } else {
-                u16::from_be_bytes
-            };
-            let mut units: Vec<u16> = self.raw.as_chunks().0.iter().copied().map(unit).collect();
-            // The first half of a surrogate pair waits for the second.
-            units.pop_if(|last| (0xd800..0xdc00).contains(last));
-            self.raw.drain(..2 * units.len());
-            for decoded in char::decode_utf16(units) {
-                self.text
-                    .push(decoded.map_err(|_| wrong("unpaired surrogate in a UTF-16 file"))?);
-            }
-        }
-        Ok(())
-    }
-}
-
-impl<R: Read> Read for Utf16Decoder<R> {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.given == self.text.len() {
-            self.decode_next_chunk()?;
-        }
-        let read = (&self.text.as_bytes()[self.given..]).read(out)?;
-        self.given += read;
         Ok(read)
     }
 }
@@ -236,8 +160,6 @@ mod tests {
             marked(b"\xef\xbb\xbf", text.clone().into_bytes()),
             marked(b"\xff\xfe", encode_utf16(&text, u16::to_le_bytes)),
             marked(b"\xfe\xff", encode_utf16(&text, u16::to_be_bytes)),
-            encode_utf16(&text, u16::to_le_bytes),
-            encode_utf16(&text, u16::to_be_bytes),
             text.replace('\n', "\r").into_bytes(),
         ] {
             let shown = bytes[..8].to_vec();
@@ -262,8 +184,10 @@ mod tests {
             (b"PK\x03\x04....", "x: this is a zip archive: extract it"),
             (b"\x28\xb5\x2f\xfd", "x: this file is compressed with zstd"),
             (b"\xff\xfe\x00\x00{\x00\x00\x00", "x: this file is encoded in UTF-32"),
-            (b"\xff\xfea\x00b", "the UTF-16 file ends in the middle of a character"),
-            (b"\xff\xfea\x00\x00\xdcb\x00", "unpaired surrogate in a UTF-16 file"),
+            (
+                b"a\x00b\x00",
+                "x: this file is encoded in UTF-16 without a byte-order mark",
+            ),
         ] {
             let error = read(bytes).expect_err("cannot be read");
             assert!(error.starts_with(expected), "{error}");

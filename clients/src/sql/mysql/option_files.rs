@@ -56,7 +56,7 @@ impl OptionFiles {
 
         let text = read_file(path)?;
         let mut is_for_clients = false;
-        for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
+        for (number, line) in (1..).zip(text.lines().map(str::trim)) {
             let place = format!("{name}:{number}");
             if let Some(directory) = line.strip_prefix("!includedir") {
                 self.read_directory(directory.trim().as_ref())?;

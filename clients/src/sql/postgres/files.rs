@@ -38,7 +38,7 @@ pub(super) fn add_service_settings(settings: &mut Settings, environment: EnvVarL
 fn add_service_file_section(settings: &mut Settings, path: &Path, service: &str) -> Result<bool, ClientError> {
     let text = read_file(path)?;
     let header = format!("[{service}]");
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let lines = text.lines().map(str::trim);
     let mut lines = (1..).zip(lines).skip_while(|(_, line)| !line.starts_with(&header));
     if lines.next().is_none() {
         return Ok(false);

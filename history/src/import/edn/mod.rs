@@ -260,10 +260,6 @@ impl<R: BufRead> Reader<R> {
 
     /// Enters the vector or list around all rows, if there is one. A vector that begins with a process is a row itself.
     fn enter_row_list(&mut self) -> Result<(), EdnError> {
-        // Skip a byte order mark.
-        if self.source.fill_buf()?.starts_with(b"\xef\xbb\xbf") {
-            self.source.consume(3);
-        }
         self.skip_non_data_lines(true)?;
         let at = self.at;
         if self.hash.is_some() || is_vector_row(self.source.fill_buf()?) {

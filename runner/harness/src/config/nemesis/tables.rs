@@ -1,12 +1,12 @@
 //! The tables `[nemesis]` and `[sequence.NAME]` of a system file, and files with one sequence.
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
 use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use tribunal_history::encoding::read_text;
 use tribunal_history::names::{UnknownName, with_suggestion};
 use tribunal_history::{Direction, FaultKind};
 use tribunal_nemesis::sequence::{Parameter, Role, Sequence, SequenceStep};
@@ -99,12 +99,7 @@ impl SequenceFile {
     pub fn load(path: &Path) -> anyhow::Result<Self> {
         let read = || {
             anyhow::ensure!(path.metadata()?.is_file(), "it is not a regular file");
-            let mut text = String::new();
-            let length = std::fs::File::open(path)?
-                .take(FILE_BYTES_MAX + 1)
-                .read_to_string(&mut text)?;
-            anyhow::ensure!(length as u64 <= FILE_BYTES_MAX, "it is larger than 1 MiB");
-            Ok(text)
+            Ok(read_text(path, FILE_BYTES_MAX)?)
         };
         let text = read().with_context(|| format!("cannot read the sequence {}", path.display()))?;
         Ok(Self::parse(path, &text)?)

@@ -1,12 +1,12 @@
 //! The text of a system file, and the only code that reads one from the disk.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::io::Read as _;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::{fmt, io};
 
 use toml::de::{DeTable, DeValue};
+use tribunal_history::encoding::read_text;
 
 use super::options::split_path_and_options;
 use super::{SystemFile, SystemFileError};
@@ -90,21 +90,14 @@ pub(super) fn collect_keys(table: &DeTable<'_>, parent: &[String], keys: &mut BT
     }
 }
 
-/// Reads a file in bounded memory, whatever kind of file it is.
 fn read_bounded(path: &Path) -> Result<String, SystemFileError> {
-    let mut text = String::new();
-    let file = std::fs::File::open(path);
-    let size = file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-    match size.map_err(|error| unreadable_error(path, &error))? as u64 {
-        0..=FILE_BYTES_MAX => Ok(text),
-        _ => Err(unreadable_error(
-            path,
-            &"it is larger than 1 MiB, the limit for a system file",
-        )),
-    }
+    read_text(path, FILE_BYTES_MAX).map_err(|error| unreadable_error(path, &error))
 }
 
-fn unreadable_error(path: &Path, reason: &dyn fmt::Display) -> SystemFileError {
-    let message = format!("cannot be read: {reason}; to create a system file, run `tribunal init NAME`");
+fn unreadable_error(path: &Path, error: &io::Error) -> SystemFileError {
+    let message = match error.kind() {
+        io::ErrorKind::InvalidData | io::ErrorKind::FileTooLarge => format!("cannot be read: {error}"),
+        _ => format!("cannot be read: {error}; to create a system file, run `tribunal init NAME`"),
+    };
     SystemFileError::at(path, "", 0, message)
 }
