@@ -4,8 +4,9 @@
 
 use std::collections::BTreeSet;
 
+use tribunal_history::finding::{DrawnOperation, Evidence};
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, Event, Invocation, NodeId, Outcome, ProcessId, Seq, Value, text};
+use tribunal_history::{Event, Finding, Invocation, NodeId, Outcome, ProcessId, Seq, Value, format_short};
 
 use crate::consistency::Consistency;
 use crate::guarantees::counters;
@@ -77,7 +78,7 @@ pub fn check_from(
 
     let reader = match specification {
         RW_REGISTER | LONG_FORK => {
-            return Ok(explain_null(
+            return Ok(restore_initial(
                 from_default(&with_initial_as_null(events, initial)?)?,
                 initial,
             ));
@@ -98,7 +99,7 @@ pub fn check_from(
         Counter::NAME => counters::check_counter_history(&reader, events, options)?,
         // The dependencies of single operations are those of transactions.
         _ if options.consistency == Some(Consistency::Sequential) => {
-            explain_null(check_objects(&reader, events, options)?, initial)
+            restore_initial(check_objects(&reader, events, options)?, initial)
         }
         _ => check_objects(&reader, events, options)?,
     })
@@ -132,7 +133,7 @@ fn check_multi_register(events: &[Event], initial: &Value, options: &Options) ->
         && matches!(verdict.outcome, Outcome::Pass | Outcome::Fail)
     {
         MultiRegister::NAME.clone_into(&mut verdict.specification);
-        return Ok(explain_null(verdict.for_model(Consistency::Linearizable), initial));
+        return Ok(restore_initial(verdict.for_model(Consistency::Linearizable), initial));
     }
 
     let keys: BTreeSet<&Value> = requested_steps(events).map(|(_, (_, key, _))| key).collect();
@@ -174,19 +175,54 @@ fn requested_steps(events: &[Event]) -> impl Iterator<Item = (&Invocation, (&str
     })
 }
 
-/// Adds the initial value to the findings about dependencies, which call the initial version nil.
-fn explain_null(mut verdict: HistoryVerdict, initial: &Value) -> HistoryVerdict {
+/// Makes the findings about dependencies quote the recorded values. Those checks call the initial version nil.
+fn restore_initial(mut verdict: HistoryVerdict, initial: &Value) -> HistoryVerdict {
+    let replacements = [(&Value::Null, initial), (&absent(), &Value::Null)];
     for finding in verdict.findings.iter_mut().filter(|_| !initial.is_null()) {
-        let is_about_dependencies =
-            finding.class != AnomalyClass::PhantomValue && Consistency::StrictSerializable.forbids(finding.class);
-        let outputs = finding.operations.iter().map(|operation| &operation.output);
-        let mut steps = outputs.flat_map(|output| fields::transaction_steps(output).unwrap_or_default());
-        let reads_null = steps.any(|step| matches!(fields::split_step(step), Some((_, _, Value::Null))));
-        if is_about_dependencies && reads_null {
-            finding.sentence += text!(" Here, nil stands for the initial value {initial}.");
+        let has_steps = |operation: &DrawnOperation| fields::transaction_steps(&operation.output).is_some();
+        if finding.operations.iter().any(has_steps) {
+            for (old, new) in replacements {
+                replace_read_value(finding, old, new);
+            }
         }
     }
     verdict
+}
+
+/// Replaces a value that transactions have read, wherever a finding shows it.
+fn replace_read_value(finding: &mut Finding, old: &Value, new: &Value) {
+    // The description of each step that changes, before and after.
+    let mut descriptions = Vec::new();
+    for operation in &mut finding.operations {
+        let Value::List(steps) = &mut operation.output else {
+            continue;
+        };
+        for step in steps {
+            if let Value::List(step) = step
+                && let [_, key, value] = &mut step[..]
+                && value == old
+            {
+                value.clone_from(new);
+                let [before, after] = [old, new].map(|value| format_short!("r {key} → {value}"));
+                operation.label = operation.label.replace(&before, &after);
+                descriptions.push((before, after));
+            }
+        }
+    }
+
+    if let Evidence::Cycle(cycle) = &mut finding.evidence {
+        for (step, _) in cycle.transactions.iter_mut().flat_map(|one| &mut one.steps) {
+            if let Some((_, after)) = descriptions.iter().find(|(before, _)| before == step) {
+                step.clone_from(after);
+            }
+        }
+    }
+    finding.rewrite_texts(|text| text.with_value_replaced(old, new));
+}
+
+/// Returns the value that stands for a read of null, if the registers were never empty. No transaction writes it.
+fn absent() -> Value {
+    Value::Literal("absent".to_owned())
 }
 
 /// Converts transactions to the form in which a read of null returns the initial version.
@@ -206,10 +242,7 @@ fn with_initial_as_null(events: &[Event], initial: &Value) -> Result<Vec<Event>,
         Some([function, key, value]) if value == initial => {
             Value::List(vec![function.clone(), key.clone(), Value::Null])
         }
-        // The register was never empty, so this must become a value that no transaction wrote.
-        Some([function, key, Value::Null]) => {
-            Value::List(vec![function.clone(), key.clone(), Value::Literal("absent".to_owned())])
-        }
+        Some([function, key, Value::Null]) => Value::List(vec![function.clone(), key.clone(), absent()]),
         _ => step.clone(),
     };
     let mut events = events.to_vec();

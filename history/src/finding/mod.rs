@@ -151,14 +151,19 @@ impl Finding {
         for operation in &mut self.operations {
             operation.process = number(operation.process).unwrap_or(operation.process);
         }
+        self.rewrite_texts(|text| text.with_client_numbers(&number));
+    }
 
+    /// Replaces each of its sentences.
+    #[doc(hidden)]
+    pub fn rewrite_texts(&mut self, rewrite: impl Fn(&Text) -> Text) {
         let mut texts = vec![&mut self.sentence, &mut self.context];
         texts.extend(self.blocked.iter_mut().map(|blocked| &mut blocked.why));
         if let Evidence::Cycle(cycle) = &mut self.evidence {
             texts.extend(cycle.transactions.iter_mut().map(|one| &mut one.edge.evidence));
         }
         for text in texts {
-            *text = text.with_client_numbers(&number);
+            *text = rewrite(text);
         }
     }
 

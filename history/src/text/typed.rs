@@ -138,6 +138,17 @@ impl Text {
         }))
     }
 
+    /// Returns the text with `new` in place of each mention of the value `old`.
+    #[must_use]
+    pub fn with_value_replaced(&self, old: &Value, new: &Value) -> Self {
+        let old = shorten_value(old);
+        Self::concat(self.segments().map(|(part, rendered)| match part {
+            Some(Part::Data) if rendered == old => new.to_text(),
+            Some(part) => Self::of_part(part, rendered.to_owned()),
+            None => rendered.into(),
+        }))
+    }
+
     /// Returns the text in which each client has the number that `number` returns for it, if any.
     #[must_use]
     pub fn with_client_numbers(&self, number: impl Fn(ProcessId) -> Option<ProcessId>) -> Self {

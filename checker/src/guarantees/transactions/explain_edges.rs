@@ -311,7 +311,7 @@ impl<'a> EdgeExplainer<'a, '_> {
         let written = self.writes(to, key).last()?;
         if read.is_null() {
             return Some(EdgeExplanation::new(text!(
-                "{a} read {name} as nil, before {b} wrote {written}"
+                "{a} read {name} as {read}, before {b} wrote {written}"
             )));
         }
         let value = format_value(read);
