@@ -49,7 +49,7 @@ fn pass_names_an_ignored_field_until_the_mapping_ignores_it() {
         &history.replace("ErrFrobnicated", "KeyError('x')"),
         "",
         64,
-        "\"absent\" it has a violation",
+        "\"absent\"' # the history has a violation",
     );
 }
 
@@ -89,7 +89,7 @@ fn results_of_adds_need_a_mapping_until_their_meaning_is_clear() {
     };
     assert_history(&history(&[2, 4, 6]), "", 0, "PASS");
     assert_history(&history(&[0, 2, 4]), "", 0, "PASS");
-    assert_history(&history(&[2, 4, 4]), "", 64, "with \"new\" it has a violation");
+    assert_history(&history(&[2, 4, 4]), "", 64, "\"new\"' # the history has a violation");
     assert_history(
         &history(&[2, 4, 4]),
         "--mapping values.add='new'",
@@ -124,7 +124,7 @@ fn delete_that_found_nothing_shows_a_lost_write() {
         &history("result", ["", "false"]),
         "",
         64,
-        "with \"absent\" it has a violation",
+        "\"absent\", values.delete=\"found\"' # the history has a violation",
     );
 }
 
@@ -167,7 +167,7 @@ fn duration_is_read_in_the_unit_of_its_name() {
 
     // Whole seconds cannot order these operations.
     let coarse = history(3).replace(".000", "").replace(".010", "").replace(".020", "");
-    assert_history(&coarse, "", 0, "not checked: lost writes and stale reads");
+    assert_history(&coarse, "", 3, "no read began after a write");
 }
 
 #[test]
@@ -240,6 +240,62 @@ fn edn_export_of_sessions_warns_about_real_time() {
         0,
         "warning: the history has no timestamps",
     );
+}
+
+#[test]
+fn edn_export_that_would_lose_a_violation_is_rejected() {
+    let history = |expected| {
+        format!("{HEADER},expected\n1,write,x,1,0,1,ok,\n2,cas,x,2,2,3,mismatch,{expected}\n1,read,x,1,4,5,ok,\n")
+    };
+    let arguments = "--mapping outcomes.mismatch='mismatch' --export edn --out e";
+    assert_history(&history(1), arguments, 64, "a violation that EDN would omit");
+    assert_history(&history(7), arguments, 0, "");
+}
+
+#[test]
+fn finding_quotes_the_initial_value() {
+    let history = "[1 :invoke :txn [[:r :a nil] [:w :b 6]]] [2 :invoke :txn [[:r :b nil] [:w :a 7]]]
+        [1 :ok :txn [[:r :a 100] [:w :b 6]]] [2 :ok :txn [[:r :b 100] [:w :a 7]]]";
+    let (code, text) = check(&[("h", history)], "h --initial 100");
+    assert!(
+        code == 1 && text.contains(":a as 100") && !text.contains("nil"),
+        "{text}"
+    );
+}
+
+#[test]
+fn errors_name_their_cause() {
+    let spreadsheet = format!("{HEADER}\n1,put,x,a,#DIV/0!,1,ok\n1,get,x,a,2,3,ok\n");
+    assert_history(
+        &spreadsheet,
+        "",
+        64,
+        "h:2:1: expected a time as \"start\", found \"#DIV/0!\"",
+    );
+    let lists = r#"{"calls": [{"client": 1, "op": "get", "start": 1, "end": 2}], "faults": [{"node": "n1", "at": 2}]}"#;
+    assert_history(lists, "", 64, "nested under calls");
+    assert_history(
+        "client,op,value,start,end\n1,put,a,0,1\n1,get,,2,3\n",
+        "",
+        1,
+        "not linearizable · stale read",
+    );
+}
+
+#[test]
+fn analysis_in_a_jepsen_log_is_skipped() {
+    let rows = [
+        "0\t:invoke\t:write\t1\n",
+        "0\t:ok\t:write\t1\n",
+        "1\t:invoke\t:read\tnil\n",
+        "1\t:ok\t:read\tnil\n",
+    ];
+    let log = rows.map(|row| format!("INFO  jepsen.util - {row}")).concat();
+    let analysis = format!(
+        "Not linearizable. Linearizable prefix was:\n{}",
+        [rows[0], rows[2], rows[2]].concat()
+    );
+    assert_history(&(log + &analysis), "", 1, "stale read");
 }
 
 /// After its timeout, client 1 continues as process 3 inside Tribunal.

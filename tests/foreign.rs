@@ -149,11 +149,11 @@ fn infers_multi_register_specification() {
 #[test]
 fn accepts_initial_state_for_history() {
     let folder = tempfile::tempdir().expect("a folder");
-    let reads = "{:process 0, :type :invoke, :f :read}\n{:process 0, :type :ok, :f :read, :value 0}";
+    let reads = "[0 :invoke :read nil] [0 :ok :read 0] [0 :invoke :write 2] [0 :ok :write 2] [0 :invoke :read nil] [0 :ok :read 2]";
     let (code, output) = check(folder.path(), &["--spec", "cas-register"], reads);
-    assert_eq!(code, 1);
+    assert_eq!(code, 64);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("pass it to --initial"), "{said}");
+    assert!(said.contains("--initial=0  # the history passes"), "{said}");
     for (specification, initial, expected) in [("cas-register", "0", 0), ("cas-register", "1", 1), ("mutex", "0", 64)] {
         let arguments = ["--spec", specification, "--initial", initial];
         assert_eq!(check(folder.path(), &arguments, reads).0, expected, "{arguments:?}");
@@ -373,14 +373,15 @@ fn mapping_suggested_in_error_is_accepted_by_mapping_flag() {
     let table = "client,op,key,value,start,end,status\n1,put,k,a,1,2,ok\n1,put,k,b,3,4,shed\n2,get,k,a,5,6,ok\n";
     let (code, text) = printed(&[], table);
     assert!(code == 64 && text.contains("history:3:1: it is unclear"), "{text}");
-    let template = &text[text.find("[fields]").expect("a mapping")..];
-    let directory = tempfile::tempdir().expect("a directory");
-    let file = directory.path().join("mapping.toml");
-    for (meaning, expected) in [("\"?\"", 64), ("\"ok\"", 1), ("\"fail\"", 0)] {
-        std::fs::write(&file, template.replace("\"?\"", meaning)).expect("writes");
-        let (code, text) = printed(&["--mapping", file.to_str().expect("UTF-8")], table);
-        assert_eq!(code, expected, "{meaning}: {text}");
+    for (meaning, result, expected) in [("ok", "has a violation", 1), ("info", "passes", 0)] {
+        let mapping = format!(r#"outcomes."put: shed"="{meaning}""#);
+        assert!(
+            text.contains(&format!("--mapping '{mapping}'  # the history {result}")),
+            "{text}"
+        );
+        assert_eq!(printed(&["--mapping", &mapping], table).0, expected, "{meaning}");
     }
+    assert_eq!(printed(&["--mapping", "outcomes.shed='?'"], table).0, 64);
     let (code, text) = printed(&["--mapping", "fields.stauts='ignore'"], table);
     assert!(code == 64 && text.contains("did you mean \"status\""), "{text}");
 }

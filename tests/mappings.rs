@@ -46,14 +46,20 @@ fn suggested_mapping_resolves_all_errors_at_once() {
         let (code, text) = check(&[("h", history)], "h --mapping outcomes.ErrEarlier='fail'");
         assert_eq!(code, 64, "{text}");
 
-        let printed = &text[text.find("[fields]").expect("a mapping")..];
-        assert!(printed.contains("ErrEarlier = \"fail\""), "{printed}");
-        assert_eq!(printed.matches("\"?\"").count(), 1, "{printed}");
-
-        let mapping = printed.replace('?', answer);
-        let files = [("h", history), ("m.toml", &mapping)];
+        let mut mappings = text
+            .split("--mapping '")
+            .skip(1)
+            .filter_map(|rest| rest.split('\'').next());
+        let mapping = mappings.find(|mapping| {
+            mapping
+                .replace("ErrEarlier=\"fail\"", "")
+                .contains(&format!("=\"{answer}\""))
+        });
+        let mapping = mapping
+            .unwrap_or_else(|| panic!("{answer}: {text}"))
+            .replace(", ", "\n");
         assert_result(
-            &files,
+            &[("h", history), ("m.toml", &mapping)],
             "h --mapping m.toml",
             expected,
             "match nothing: outcomes.\"ErrEarlier\"",
@@ -64,7 +70,8 @@ fn suggested_mapping_resolves_all_errors_at_once() {
 #[test]
 fn wildcard_outcome_mapping_leaves_timeouts_indeterminate() {
     for (error, code, verdict) in [("E17", 1, "FAIL"), ("request timed out", 0, "PASS")] {
-        let history = format!("client,op,key,value,start,end,error\n1,put,x,1,0,5,{error}\n2,get,x,1,6,7,\n");
+        let history =
+            format!("client,op,key,value,start,end,error\n1,put,x,1,0,5,{error}\n2,get,x,1,6,7,\n2,get,x,1,8,9,\n");
         assert_result(&[("h", &history)], "h --mapping outcomes.'*'='fail'", code, verdict);
     }
 }
@@ -77,7 +84,7 @@ fn merged_files_keep_their_clients_apart() {
         (table("1,get,x,1,20,30"), "", 1, "add --merge"),
         (table("1,get,x,1,20,30"), " --merge", 0, "client 1 is 1 in b"),
         (table("1,get,x,,20,30"), " --merge", 1, "stale read"),
-        (table("1,get,x,,10,30"), " --merge", 0, "PASS"),
+        (table("1,get,x,,10,30"), " --merge", 3, "no read began after a write"),
         (
             table("1,get,x,,20,30"),
             " --merge --consistency read-your-writes",

@@ -39,10 +39,8 @@ pub struct Decision {
     pub(super) timeline: Option<TimelinePart>,
     /// The reason why any store would have passed, if that is so.
     pub(super) missing_witness: Option<MissingWitness>,
-    /// The entries that the user's mapping lacks for this decision, as an argument of `--mapping`.
+    /// The entries that the user's mapping lacks for this decision, as the flag `--mapping`.
     pub(super) added_mapping: Option<String>,
-    /// True if the sessions of the history could not have violated its model.
-    pub(super) lacks_sessions: bool,
     /// The time that checking the loaded events took.
     pub(super) check_time: Duration,
 }
@@ -68,7 +66,6 @@ impl Decision {
             timeline: None,
             missing_witness: None,
             added_mapping: None,
-            lacks_sessions: false,
             check_time: Duration::ZERO,
         }
     }
@@ -153,7 +150,7 @@ impl HistoryCheck<'_> {
             ReadHistory::Loaded(events) => self.decide_loaded(history, events)?,
             ReadHistory::Violated(streamed) => self.explain_violation(history, streamed)?,
         };
-        decision.lacks_sessions = history
+        history
             .origin
             .limit_verdict_to_known_sessions(&mut decision.verdict, &decision.events);
         decision.missing_witness = self.find_missing_witness(history, &decision)?;

@@ -1,15 +1,18 @@
 //! Converts a history to another format.
 
-use std::io::Write;
+use std::io::{Cursor, Write};
+use std::path::Path;
 use std::slice;
 
+use anyhow::ensure;
 use clap::ValueEnum;
 use itertools::Either;
 use tribunal_history::binary::{self, Compression};
-use tribunal_history::{Event, export, jsonl};
+use tribunal_history::import::Mapping;
+use tribunal_history::{Event, Outcome, Value, export, jsonl};
 
 use super::resolve::ResolvedHistory;
-use super::{CheckEvent, HistoryCheck};
+use super::{CheckEvent, HistoryCheck, HistoryInput};
 
 /// The formats in which a history can be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -41,14 +44,16 @@ impl<'a> HistoryCheck<'a> {
         // An export keeps the times as numbers.
         options.has_labels = false;
         let mut history = self.resolve(&options)?;
-        match format {
-            ExportFormat::Edn => self.warn_about_edn(&history),
-            _ => self.require_self_contained(&history, "--export")?,
+        self.require_self_contained(&history, "--export")?;
+        if format == ExportFormat::Edn {
+            self.warn_about_edn(&history);
         }
         history.settings.is_inferred &= history.settings.specification.is_some();
 
         let watches = history.is_of_watches().then(|| self.input.read_watches()).transpose()?;
-        self.input.stop_copying();
+        if format != ExportFormat::Edn {
+            self.input.stop_copying();
+        }
         Ok(Export {
             check: *self,
             history,
@@ -81,18 +86,36 @@ impl<'a> HistoryCheck<'a> {
         if settings.lacks_clients || settings.overlaps > 0 {
             warn("EDN gives each operation a process, so verdicts on the order within sessions can change");
         }
-        if let Err(error) = self.require_self_contained(history, "--export") {
-            warn(&format!(
-                "the export keeps only one reading of the file, so its verdict can differ: {error}"
-            ));
+    }
+
+    /// Returns an error if the history has a violation, on `key` if there is one, and its export `edn` has none.
+    fn require_same_violation(&self, edn: &[u8], key: Option<&str>) -> anyhow::Result<()> {
+        let Some(original) = self.decide_briefly_with(false, |_| {})? else {
+            return Ok(());
+        };
+        let is_selected = |name: &str| key.is_none_or(|key| name.trim_matches('"') == key.trim_matches('"'));
+        let mut findings = original.verdict.findings.iter();
+        if !findings.any(|finding| finding.key.as_deref().is_none_or(is_selected)) {
+            return Ok(());
         }
+
+        let input = &HistoryInput::from_pipe(Path::new("-"), Cursor::new(edn.to_vec()));
+        let exported = HistoryCheck::new(input, self.request, self.monitor).decide_briefly_with(false, |request| {
+            request.mapping = Mapping::default();
+            request.merged_files.clear();
+        })?;
+        ensure!(
+            exported.is_some_and(|exported| exported.verdict.outcome == Outcome::Fail),
+            "it has a violation that EDN would omit, such as a wrongly rejected compare-and-set; use --export jsonl"
+        );
+        Ok(())
     }
 }
 
 impl Export<'_> {
     /// Writes the history. Tribunal's own formats include its settings, and need little memory at any length. For EDN, `key`
     /// selects one object.
-    pub fn write(self, key: Option<&str>, mut out: &mut dyn Write) -> anyhow::Result<()> {
+    pub fn write(self, key: Option<&str>, out: &mut dyn Write) -> anyhow::Result<()> {
         let ResolvedHistory {
             mut stream,
             settings,
@@ -133,7 +156,13 @@ impl Export<'_> {
                 writer.finish()?;
             }
             ExportFormat::Edn => {
-                export::edn::write(&events.collect::<Result<Vec<_>, _>>()?, key, &mut out)?;
+                let events = events.collect::<Result<Vec<_>, _>>()?;
+                let mut edn = Vec::new();
+                export::edn::write(&events, key, &mut edn)?;
+                if events.iter().any(may_lose_evidence_in_edn) {
+                    self.check.require_same_violation(&edn, key)?;
+                }
+                out.write_all(&edn)?;
                 out.flush()?;
             }
         }
@@ -143,4 +172,11 @@ impl Export<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns true for a completion with more than a value, which Jepsen's rows have no place for.
+fn may_lose_evidence_in_edn(event: &Event) -> bool {
+    let Event::Ok(end) = event else { return false };
+    let is_plain_swap = end.output.get("swapped") == Some(&Value::Bool(true));
+    end.revision.is_some() || matches!(end.output, Value::Map(_)) && !is_plain_swap
 }

@@ -4,14 +4,16 @@
 //! [`CheckSettings`](tribunal_history::CheckSettings). Everything else reads those settings:
 //!
 //! - `decide` checks the events, and lets `streaming` try first if there are many. `readings` repeats that for each other
-//!   way to read the file, and asks if the verdicts differ. `trials` does the same for the data that was ignored, and
+//!   way to read the file, which `alternatives` finds, and asks if the verdicts differ. `details` checks further data, and
 //!   `witness` rejects a pass that any store would have got. `recording` reads a recorder's file as rows if it needs that.
 //! - `follow` checks events as they arrive, and `export` stores them with the settings. Both reject a history whose
 //!   verdict they could change.
 //! - `report` passes the results to the evaluator, and `timeline` chooses the operations for the page.
 #![doc(hidden)]
 
+mod alternatives;
 mod decide;
+mod details;
 mod export;
 mod follow;
 mod follow_inference;
@@ -30,7 +32,6 @@ mod source;
 mod streaming;
 mod timeline;
 mod transactions;
-mod trials;
 mod witness;
 
 use std::path::PathBuf;

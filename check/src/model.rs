@@ -3,7 +3,7 @@
 use std::iter;
 
 use tribunal_history::Outcome;
-use tribunal_history::import::{Interpretation, Mapping};
+use tribunal_history::import::{AmbiguityKind, Interpretation, Mapping};
 
 use super::decide::Decision;
 use super::readings::SilentMonitor;
@@ -58,10 +58,13 @@ impl HistoryCheck<'_> {
             && let Some(ambiguity) = read
                 .ambiguities()
                 .iter()
-                .find(|one| one.is_about_values() && one.guess() == "output")
+                .find(|one| one.kind() == AmbiguityKind::Signature && one.guess() == "output")
         {
-            let reason = format!("Taking it for the output failed ({})", decision.verdict.detail);
-            return Err(self.ask_for_mapping(read, ambiguity, &reason));
+            self.note(&format!(
+                "taking a value for the output failed ({})",
+                decision.verdict.detail
+            ));
+            return Err(self.ask(&ambiguity.into(), Outcome::Error, None));
         }
         HistoryCheck::new(self.input, &request, self.monitor).compare_readings(&history, &mut decision)?;
         if decision.verdict.outcome == Outcome::Pass && has_ties(&decision.events) {
@@ -96,10 +99,13 @@ impl HistoryCheck<'_> {
 /// Returns each other way to present the operations to a model.
 fn alternative_mappings(interpretation: &Interpretation, has_crashed: bool) -> Vec<Mapping> {
     let renamed = iter::once(interpretation.usual_names().clone()).filter(|names| has_crashed && !names.is_empty());
-    let ambiguities = interpretation.ambiguities().iter().filter(|one| one.is_about_values());
+    let ambiguities = interpretation
+        .ambiguities()
+        .iter()
+        .filter(|one| one.kind() == AmbiguityKind::Signature);
     let values: Vec<_> = ambiguities
-        .flat_map(|one| one.alternatives(true))
-        .map(|(_, entry)| entry)
+        .flat_map(|one| one.alternatives())
+        .map(|other| other.mapping.clone())
         .collect();
     let all_values = values.iter().cloned().reduce(|mut all, entry| {
         all.extend(&entry);

@@ -2,35 +2,20 @@
 //!
 //! Each guess has a flag that replaces it, so another reading of a history is the same check with another request.
 //!
-//! These are guesses in the histories of other tools:
-//!
-//! - an unknown outcome word, or a read's error that may mean a missing key
-//! - Go's `Ok: false` without an error, which may be a failure, a mismatch, a missing key, or a field that was never
-//!   set
-//! - an unknown boolean field that varies or is sometimes missing, which may be the outcome
-//! - outcomes that contradict each other, such as the status `rejected` with the error `timeout`, whose entry is
-//!   `"rejected + timeout"`
-//! - values that are pairs and may begin with a key, for locks and for files without invocations
-//! - a rejected compare-and-set, which may show that the key had another value
-//! - Porcupine's operation 2, if it never has a value
-//!
-//! The user is also asked if each counterexample has an operation whose outcome may be in an ignored field.
+//! [`alternatives`](super::alternatives) compares the readings that the importer proposes. This module compares those
+//! that change the specification or the beginning of the history.
 
 use std::collections::BTreeMap;
-use std::iter;
 
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use tribunal_checker::{HistoryVerdict, Options, initial};
-use tribunal_history::import::{Ambiguity, ImportError, Interpretation};
+use tribunal_history::import::{Ambiguity, ImportError};
 use tribunal_history::{CheckSettings, Event, Outcome, Value};
 use tribunal_reports::shell_word;
 
 use super::decide::Decision;
 use super::resolve::ResolvedHistory;
 use super::{CheckMonitor, CheckRequest, HistoryCheck, InitialState};
-
-/// Most other mappings of a file that are checked. With more, the user is asked at once.
-const MAPPINGS_MAX: usize = 16;
 
 /// Specifications that are inferred because the tool that writes such operations uses them, each with a stricter one.
 const CONVENTIONS: [(&str, &str); 2] = [("long-fork", "rw-register"), ("kafka", "log")];
@@ -47,7 +32,10 @@ impl CheckMonitor for SilentMonitor<'_> {
 impl HistoryCheck<'_> {
     /// Returns true if [`compare_readings`](Self::compare_readings) may reject the history.
     pub(super) fn has_other_readings(&self, history: &ResolvedHistory<'_>) -> bool {
-        history.stream.interpretation().is_some_and(Interpretation::has_guesses)
+        history
+            .stream
+            .interpretation()
+            .is_some_and(|read| !read.ambiguities().is_empty())
             || history.stream.doubt_about_beginning().is_some()
             || self.may_have_named_locks(history, &history.settings)
             || guesses_initial_registers(&history.settings)
@@ -63,9 +51,8 @@ impl HistoryCheck<'_> {
             let monitor = &SilentMonitor(self.monitor);
             let decision = HistoryCheck { monitor, ..*self }.decide()?;
             if let Some(entries) = &decision.added_mapping {
-                let entries = shell_word(entries);
                 bail!(
-                    "{}: it has a violation that {flag} would omit; add --mapping {entries}",
+                    "{}: it has a violation that {flag} would omit; add {entries}",
                     self.input
                 );
             }
@@ -97,10 +84,7 @@ impl HistoryCheck<'_> {
         if outcome == Outcome::Fail && self.may_have_named_locks(history, &decision.settings) {
             self.compare_locks(history)?;
         }
-        if let Some(interpretation) = history.stream.interpretation() {
-            self.compare_mappings(interpretation, outcome)?;
-            self.require_known_outcomes(history, interpretation, &decision.verdict)?;
-        }
+        let checked = self.compare_alternatives(history, decision)?;
         self.compare_beginnings(history, outcome)?;
         if outcome != Outcome::Fail && guesses_initial_registers(&decision.settings) {
             self.compare_initial_registers(&mut decision.verdict)?;
@@ -108,7 +92,7 @@ impl HistoryCheck<'_> {
         if outcome == Outcome::Pass && decision.settings.is_inferred && history.models.is_empty() {
             self.name_stricter_specification(&mut decision.verdict)?;
         }
-        self.try_ignored_data(history, decision)
+        self.check_details(history, decision, &checked)
     }
 
     /// Checks the history with a changed request. Returns `None` if the file makes no sense under that reading.
@@ -122,6 +106,19 @@ impl HistoryCheck<'_> {
         is_optional: bool,
         change: impl FnOnce(&mut CheckRequest),
     ) -> anyhow::Result<Option<Decision>> {
+        Ok(self
+            .try_request(is_optional, change)?
+            .ok()
+            .map(|(decision, _)| decision))
+    }
+
+    /// Like [`decide_briefly_with`](Self::decide_briefly_with). Returns the ambiguities that are left, or the reason why the
+    /// file makes no sense under that reading.
+    pub(super) fn try_request(
+        &self,
+        is_optional: bool,
+        change: impl FnOnce(&mut CheckRequest),
+    ) -> anyhow::Result<anyhow::Result<(Decision, Vec<Ambiguity>)>> {
         let mut request = self.request.clone();
         request.measures_sensitivity = false;
         change(&mut request);
@@ -137,20 +134,21 @@ impl HistoryCheck<'_> {
             monitor: if is_optional { &share } else { &silent },
             ..*self
         };
-        let decided =
-            other
-                .resolve(&request.read_options())
-                .and_then(|mut history| match request.parse_own_model()? {
-                    Some(model) => other.apply_own_model(&model, &mut history),
-                    None => other.decide_reading(&mut history),
-                });
+        let decided = other.resolve(&request.read_options()).and_then(|mut history| {
+            let decision = match request.parse_own_model()? {
+                Some(model) => other.apply_own_model(&model, &mut history)?,
+                None => other.decide_reading(&mut history)?,
+            };
+            let ambiguities = history.stream.interpretation().map(|read| read.ambiguities().to_vec());
+            Ok((decision, ambiguities.unwrap_or_default()))
+        });
         match decided {
             Err(error)
                 if error.is::<std::io::Error>() || matches!(error.downcast_ref(), Some(ImportError::Io { .. })) =>
             {
                 Err(error)
             }
-            decided => Ok(decided.ok()),
+            decided => Ok(decided),
         }
     }
 
@@ -162,63 +160,6 @@ impl HistoryCheck<'_> {
     ) -> anyhow::Result<Option<Outcome>> {
         let other = self.decide_with(change)?.map(|decision| decision.verdict.outcome);
         Ok(other.filter(|other| differs(outcome, *other)))
-    }
-
-    fn compare_mappings(&self, interpretation: &Interpretation, outcome: Outcome) -> anyhow::Result<()> {
-        let ambiguities = interpretation.ambiguities().iter().filter(|one| !one.is_about_values());
-        let mappings = ambiguities.flat_map(|one| iter::repeat(one).zip(one.alternatives(outcome == Outcome::Fail)));
-        for (count, (ambiguity, (meaning, entries))) in mappings.enumerate() {
-            if count == MAPPINGS_MAX {
-                return Err(self.ask_for_mapping(interpretation, ambiguity, "The verdict may depend on it"));
-            }
-            if let Some(other) = self.other_outcome(outcome, |request| request.mapping.extend(&entries))? {
-                let reason = format!(
-                    "With \"{}\" the history {}, and with \"{meaning}\" it {}",
-                    ambiguity.guess(),
-                    describe(outcome),
-                    describe(other)
-                );
-                return Err(self.ask_for_mapping(interpretation, ambiguity, &reason));
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns an error if every finding has an operation whose outcome may be in an ignored field.
-    fn require_known_outcomes(
-        &self,
-        history: &ResolvedHistory<'_>,
-        interpretation: &Interpretation,
-        verdict: &HistoryVerdict,
-    ) -> anyhow::Result<()> {
-        let questions = verdict
-            .findings
-            .iter()
-            .map(|finding| interpretation.ignored_outcome(&history.origin.completion_positions(finding)));
-        match questions.collect::<Option<Vec<_>>>().as_deref() {
-            Some([first, ..]) => Err(self.ask_for_mapping(
-                interpretation,
-                first,
-                "If it is not, the operation is part of a violation",
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    pub(super) fn ask_for_mapping(
-        &self,
-        interpretation: &Interpretation,
-        ambiguity: &Ambiguity,
-        reason: &str,
-    ) -> anyhow::Error {
-        let options = self.request.read_options();
-        let (file, at) = options.locate(self.input.path(), ambiguity.position());
-        anyhow!(
-            "{}:{at}: {}. {reason}.\n{}",
-            file.display(),
-            ambiguity.problem(),
-            interpretation.template()
-        )
     }
 
     fn compare_beginnings(&self, history: &ResolvedHistory<'_>, outcome: Outcome) -> anyhow::Result<()> {
@@ -358,7 +299,7 @@ fn without_unknown_reads(mut events: Vec<Event>) -> Option<Vec<Event>> {
     has_changed.then_some(events)
 }
 
-fn differs(outcome: Outcome, other: Outcome) -> bool {
+pub(super) fn differs(outcome: Outcome, other: Outcome) -> bool {
     match other {
         Outcome::Error => false,
         Outcome::Unknown => outcome == Outcome::Pass,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use tribunal_checker::{HistoryVerdict, initial};
 use tribunal_history::report::{RunOutcome, RunSummary};
-use tribunal_history::{AnomalyClass, Report};
+use tribunal_history::{AnomalyClass, Outcome, Report};
 
 use super::decide::Decision;
 use super::source::has_single_client;
@@ -88,7 +88,7 @@ impl HistoryCheck<'_> {
             merged_files: &request.merged_files,
             is_stated_excerpt: request.initial == Some(InitialState::Unknown)
                 || decision.settings.is_excerpt && source.initial.is_some(),
-            must_be_exercised: decision.lacks_sessions,
+            must_be_exercised: decision.verdict.outcome == Outcome::Vacuous,
             coverage: request.coverage.as_ref(),
             fault_successes: decision.fault_successes.clone(),
             timeline: decision.timeline.as_ref(),

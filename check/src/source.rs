@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::anyhow;
 use tribunal_checker::{CheckError, Consistency, HistoryVerdict};
-use tribunal_history::import::{self, EventPositions, ReadOptions, Stream, edn::Position};
+use tribunal_history::import::{self, EventPositions, ReadOptions, Stream};
 use tribunal_history::text::{listed, plural};
 use tribunal_history::time::Label;
 use tribunal_history::{Event, Finding, Outcome, ProcessId, Seq, Value, text};
@@ -91,20 +91,6 @@ impl<'a> HistorySource<'a> {
         }
     }
 
-    /// Returns the positions of the rows that complete a finding's operations.
-    pub(crate) fn completion_positions(&self, finding: &Finding) -> Vec<Position> {
-        let ends: BTreeSet<u64> = finding
-            .operations
-            .iter()
-            .filter_map(|one| Some(one.completed?.0))
-            .collect();
-        self.positions
-            .iter()
-            .filter(|(seq, _)| ends.contains(&seq.0))
-            .map(|(_, at)| at)
-            .collect()
-    }
-
     /// Returns true if the verdict on a history that begins with `first` depends on the clients of all its operations.
     pub(crate) fn needs_all_clients(&self, specification: &str, model: Option<Consistency>, first: &[Event]) -> bool {
         let may_lack_sessions = model.is_some_and(is_session_order_model) && has_one_client_per_operation(first);
@@ -112,12 +98,11 @@ impl<'a> HistorySource<'a> {
         has_renumbered_owners || (may_lack_sessions && !self.lacks_clients)
     }
 
-    /// Limits a verdict to what the file says about the order of each client's operations. Returns true if that leaves
-    /// its model untested.
-    pub(crate) fn limit_verdict_to_known_sessions(&self, verdict: &mut HistoryVerdict, events: &[Event]) -> bool {
+    /// Limits a verdict to what the file says about the order of each client's operations.
+    pub(crate) fn limit_verdict_to_known_sessions(&self, verdict: &mut HistoryVerdict, events: &[Event]) {
         let is_pass = verdict.outcome == Outcome::Pass;
         if !is_session_order_model(verdict.consistency) {
-            return false;
+            return;
         }
 
         let is_untested = verdict.outcome == Outcome::Vacuous && verdict.reads > 0;
@@ -131,7 +116,7 @@ impl<'a> HistorySource<'a> {
                 "{cause}, so {} was not tested; name the field with --mapping 'fields.NAME=\"client\"'",
                 verdict.consistency
             );
-            return true;
+            return;
         }
 
         if is_pass && verdict.consistency == Consistency::MonotonicReads {
@@ -143,7 +128,6 @@ impl<'a> HistorySource<'a> {
                 plural(self.overlaps, "place")
             ));
         }
-        is_untested
     }
 
     /// Keeps a client the owner of its reentrant locks after it continued as another process.

@@ -11,7 +11,6 @@ use tribunal_history::{Ending, EventView, Outcome, ProcessId, ValueView, text};
 use super::HistoryCheck;
 use super::decide::Decision;
 use super::resolve::ResolvedHistory;
-use tribunal_harness::output::recheck::SHORT_HISTORY;
 
 /// The specifications whose operations read and write objects.
 const SPECIFICATIONS: [&str; 11] = [
@@ -45,15 +44,10 @@ impl MissingWitness {
         }
     }
 
-    /// Makes a pass untested. A short history may be an example of concurrent operations, so it only names the gap.
+    /// Makes a pass untested.
     pub(crate) fn limit(self, verdict: &mut HistoryVerdict) {
-        let reason = self.reason();
-        if (verdict.operations as u64) < SHORT_HISTORY {
-            verdict.add_gap(&format!("lost writes and stale reads, since {reason}"));
-        } else {
-            verdict.outcome = Outcome::Vacuous;
-            verdict.detail = text!("{reason}, so no read could have missed a write");
-        }
+        verdict.outcome = Outcome::Vacuous;
+        verdict.detail = text!("{}, so no read could have missed a write", self.reason());
     }
 }
 

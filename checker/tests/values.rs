@@ -1,14 +1,13 @@
 //! Values keep their type and their content, from the file to the sentence of a finding.
 
 use tribunal_checker::{HistoryVerdict, Options, check};
-use tribunal_history::import::edn::Reader;
-use tribunal_history::import::{jepsen, reading};
+use tribunal_history::import::Stream;
 use tribunal_history::{AnomalyClass, Outcome};
 
 /// Checks rows in Jepsen's format.
 fn check_rows(specification: &str, rows: &str) -> HistoryVerdict {
-    let rows = jepsen::rows(Reader::new(rows.as_bytes())).expect("rows");
-    let events = reading::read(rows).expect("a history").events;
+    let stream = Stream::new("rows".as_ref(), std::io::Cursor::new(rows.to_owned()));
+    let events = stream.expect("rows").read_all().expect("a history");
     check(specification, &events, &Options::default()).unwrap_or_else(|error| panic!("{specification}: {error}"))
 }
 

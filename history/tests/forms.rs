@@ -190,7 +190,7 @@ fn invalid_input_error_suggests_fix() {
         ),
         (
             whole(r#","start":"yesterday at 10","end":1"#),
-            "x:1:1: the operation has no start time",
+            "x:1:1: expected a time as \"start\", found \"yesterday at 10\"",
         ),
         (whole(r#","start":"1st of May","end":1"#), "x:1:1: expected nanoseconds or a date"),
         (

@@ -1,7 +1,8 @@
 //! The functions of a file: the names that recorded words and numbers stand for.
 
+use super::ambiguity::{Ambiguity, Effect};
 use super::edn::Edn;
-use super::interpretation::{Ambiguity, MappingEntry};
+use super::interpretation::MappingEntry;
 use super::mapping::{Mapping, ReadOptions, Section};
 use super::outcome::is_one_of;
 use super::reading::{WRITES, mapping_entry_name};
@@ -139,14 +140,11 @@ impl FunctionTable {
                 ),
                 Some(_) => return None,
             };
-            Some(Ambiguity {
-                at: record.first,
-                section: Section::Functions,
-                problem: format!("the function {name} {problem}"),
-                name,
-                guess,
-                alternatives,
-            })
+            let problem = format!("the function {name} {problem}");
+            Some(
+                Ambiguity::new(record.first, (Section::Functions, &name), guess, problem)
+                    .or(Effect::Changes, alternatives),
+            )
         })
     }
 

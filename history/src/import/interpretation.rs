@@ -1,11 +1,10 @@
 //! The record of how a file was read: the mapping that was applied, and the guesses that a verdict may depend on.
 
-use super::edn::Position;
+use super::ambiguity::Ambiguity;
+use super::ambiguity::AmbiguityKind::{Guess, Signature};
 use super::edn::quote_string;
-use super::mapping::{Mapping, OTHER_ERRORS, Section, UNDECIDED};
+use super::mapping::{Mapping, Section, UNDECIDED};
 use super::reading::RowError;
-use super::suspect_fields::PossibleOutcomeField;
-use super::trial::Trial;
 use crate::text::grouped;
 
 /// One entry of the mapping that was applied, stated or inferred.
@@ -16,62 +15,6 @@ pub(super) struct MappingEntry {
     pub meaning: String,
     /// Number of operations that it applied to; 0 if they are not counted.
     pub count: usize,
-}
-
-/// An entry of the mapping that could not be inferred with certainty.
-#[derive(Clone, Debug)]
-pub struct Ambiguity {
-    /// The first row that it affects.
-    pub(super) at: Position,
-    pub(super) section: Section,
-    pub(super) name: String,
-    /// The meaning that was applied; `None` if the file cannot be read without a response.
-    pub(super) guess: Option<&'static str>,
-    pub(super) alternatives: Vec<&'static str>,
-    /// A sentence that says what is unclear.
-    pub(super) problem: String,
-}
-
-impl Ambiguity {
-    /// Returns the position of the first row that it affects.
-    pub fn position(&self) -> Position {
-        self.at
-    }
-
-    /// Returns a sentence that says what is unclear.
-    pub fn problem(&self) -> &str {
-        &self.problem
-    }
-
-    /// Returns the meaning that was applied.
-    pub fn guess(&self) -> &'static str {
-        self.guess.unwrap_or(UNDECIDED)
-    }
-
-    /// Returns true if it is about the inputs and outputs that a user's model expects, which the model can settle.
-    pub fn is_about_values(&self) -> bool {
-        self.section == Section::Values
-    }
-
-    /// Returns each other meaning that could change the verdict, with the mapping that states it. `is_violated` is the
-    /// verdict under the guess.
-    pub fn alternatives(&self, is_violated: bool) -> impl Iterator<Item = (&'static str, Mapping)> {
-        // An indeterminate operation allows everything that any other outcome does. So giving it an outcome cannot
-        // remove a violation, and taking an outcome away cannot add one.
-        let could_change = move |other: &&&str| match self.section {
-            Section::Outcomes if self.guess == Some("info") => !is_violated,
-            Section::Outcomes if **other == "info" => is_violated,
-            // An ignored part of a key causes false violations, and an ignored mark hides real ones.
-            Section::Fields if self.guess == Some("ignore") && **other == "key" => is_violated,
-            Section::Fields if **other == "final" => !is_violated,
-            _ => true,
-        };
-        self.alternatives.iter().filter(could_change).map(|other| {
-            let mut mapping = Mapping::default();
-            mapping.insert(self.section, &self.name, other);
-            (*other, mapping)
-        })
-    }
 }
 
 /// How the rows of a file were read.
@@ -87,8 +30,6 @@ pub struct Interpretation {
     pub(super) usual_names: Mapping,
     /// The user's mapping.
     pub(super) stated: Mapping,
-    pub(super) suspects: Vec<PossibleOutcomeField>,
-    pub(super) trials: Vec<Trial>,
     pub(super) unchecked: Vec<String>,
     pub(super) correction: Option<Mapping>,
     /// True if the operations have versions or results, which only `versioned-kv` reads.
@@ -102,18 +43,6 @@ impl Interpretation {
         &self.ambiguities
     }
 
-    /// Returns true if a verdict may depend on a guess about the file.
-    #[doc(hidden)]
-    pub fn has_guesses(&self) -> bool {
-        !self.ambiguities.is_empty() || !self.suspects.is_empty() || !self.trials.is_empty()
-    }
-
-    /// Returns the readings in which ignored data has a meaning.
-    #[doc(hidden)]
-    pub fn trials(&self) -> &[Trial] {
-        &self.trials
-    }
-
     /// Returns a phrase for each ignored field that varies, and for each unknown outcome.
     #[doc(hidden)]
     pub fn unchecked(&self) -> &[String] {
@@ -124,27 +53,6 @@ impl Interpretation {
     #[doc(hidden)]
     pub fn correction(&self) -> Option<&Mapping> {
         self.correction.as_ref()
-    }
-
-    /// Returns a copy whose [template](Self::template) has one more question.
-    #[doc(hidden)]
-    pub fn with_question(&self, question: &Ambiguity) -> Self {
-        let mut copy = self.clone();
-        copy.ambiguities
-            .retain(|other| (other.section, &other.name) != (question.section, &question.name));
-        copy.ambiguities.push(question.clone());
-        copy
-    }
-
-    /// Returns the question about an ignored field that may be the outcome in one of these rows.
-    pub fn ignored_outcome(&self, rows: &[Position]) -> Option<Ambiguity> {
-        self.suspects.iter().find_map(|suspect| {
-            let at = *suspect.rows.iter().find(|at| rows.contains(at))?;
-            Some(Ambiguity {
-                at,
-                ..suspect.question.clone()
-            })
-        })
     }
 
     /// Returns the entries of a table that need no answer: those that were applied, and all that the user has stated.
@@ -160,14 +68,7 @@ impl Interpretation {
             .iter()
             .filter(is_inferred)
             .map(|entry| (entry.name.as_str(), entry.meaning.as_str()));
-        let mut settled: Vec<_> = stated.chain(inferred).collect();
-
-        // The words in a suspect field have not been read yet, and would raise new questions.
-        if section == Section::Outcomes && !self.suspects.is_empty() && self.stated.get(section, OTHER_ERRORS).is_none()
-        {
-            settled.push((OTHER_ERRORS, "info"));
-        }
-        settled
+        stated.chain(inferred).collect()
     }
 
     /// Returns the field that was inferred to have the values of operations.
@@ -187,7 +88,7 @@ impl Interpretation {
             let is_shown = |entry: &&MappingEntry| match section {
                 Section::Fields => !self.is_jepsen,
                 Section::Functions | Section::Outcomes => entry.name != entry.meaning,
-                Section::Values => true,
+                Section::Values | Section::Omitted => true,
             };
             let entries = self.entries.iter().filter(|entry| entry.section == section);
             let shown = entries.filter(is_shown).map(|entry| match entry.count {
@@ -205,13 +106,10 @@ impl Interpretation {
         Section::ALL.into_iter().filter_map(line).collect()
     }
 
-    /// Returns the mapping that was applied as TOML, with `"?"` for each ambiguity, after a line that says how to use
-    /// it.
-    pub fn template(&self) -> String {
-        let is_new = |new: &&Ambiguity| self.ambiguities.iter().all(|old| old.name != new.name);
-        let suspects = self.suspects.iter().map(|suspect| &suspect.question).filter(is_new);
-        let questions: Vec<&Ambiguity> = self.ambiguities.iter().chain(suspects).collect();
-
+    /// Returns the mapping that was applied as TOML, with `"?"` for each entry without a guess, after a line that says how
+    /// to use it.
+    pub(super) fn template(&self) -> String {
+        let questions: Vec<&Ambiguity> = self.ambiguities.iter().filter(|one| one.guess.is_none()).collect();
         let mut text = match questions.is_empty() {
             true => "Save this mapping to a file, correct it, and pass the file to --mapping:\n",
             false => "Save this mapping to a file, replace each \"?\", and pass the file to --mapping:\n",
@@ -226,7 +124,7 @@ impl Interpretation {
             let settled =
                 settled.map(|(name, meaning)| format!("{} = {}\n", format_toml_key(name), quote_string(meaning)));
             let open = open.iter().map(|one| {
-                let choices: Vec<&str> = one.guess.iter().chain(&one.alternatives).copied().collect();
+                let choices: Vec<&str> = one.alternatives.iter().map(|other| other.meaning).collect();
                 format!(
                     "{} = \"{UNDECIDED}\"  # for example: {}\n",
                     format_toml_key(&one.name),
@@ -253,19 +151,31 @@ impl Interpretation {
                 one.guess()
             )
         };
-        self.ambiguities.iter().take(NOTES_MAX).map(note)
+        let guesses = self
+            .ambiguities
+            .iter()
+            .filter(|one| matches!(one.kind, Guess | Signature));
+        guesses.take(NOTES_MAX).map(note)
     }
 
     /// Returns an error for the first ambiguity that has no guess.
     pub(super) fn reject_unresolved_ambiguities(&self) -> Result<(), RowError> {
-        let unanswered = self.ambiguities.iter().filter(|one| one.guess.is_none());
-        match unanswered.min_by_key(|one| one.at) {
-            Some(first) => Err(RowError {
-                at: first.at,
-                what: format!("{}\n{}", first.problem, self.template()),
-            }),
-            None => Ok(()),
-        }
+        let unanswered: Vec<_> = self.ambiguities.iter().filter(|one| one.guess.is_none()).collect();
+        let Some(first) = unanswered.iter().min_by_key(|one| one.at) else {
+            return Ok(());
+        };
+        let what = match unanswered.len() == 1 && first.section != Section::Functions {
+            true => {
+                let answers = first.answers().into_iter().map(|answer| {
+                    let mut mapping = self.stated.clone();
+                    mapping.extend(&answer);
+                    format!("\n  {}", mapping.to_flag())
+                });
+                format!("{}. Pass one of these:{}", first.problem, String::from_iter(answers))
+            }
+            false => format!("{}\n{}", first.problem, self.template()),
+        };
+        Err(RowError { at: first.at, what })
     }
 }
 

@@ -10,15 +10,11 @@
 
 use std::io::BufRead;
 
-use super::edn::{Edn, EdnError, Position, Reader};
-use super::mapping::ReadOptions;
-use super::reading::Rows;
+use super::edn::{EdnError, Reader};
+use super::reading::{RowError, Rows};
 use super::row::RowParser;
 use super::row_scanner;
 use crate::event::Ending;
-
-pub(crate) use super::reading::RowError;
-pub use super::reading::{Row, value_of};
 
 /// An error from reading rows.
 #[derive(Debug, thiserror::Error)]
@@ -29,19 +25,6 @@ pub enum RowsError {
     /// A row is invalid.
     #[error(transparent)]
     Row(#[from] RowError),
-}
-
-/// Reads all rows of a file.
-pub fn rows(mut reader: Reader<impl BufRead>) -> Result<Vec<Row>, RowsError> {
-    let options = ReadOptions::default();
-    let mut rows = Vec::new();
-    let mut parser = RowParser::new(&options);
-    while let Some((at, row)) = reader.next_row()? {
-        rows.extend(parser.parse(at, row)?.rows.into_iter().map(|(row, _)| row));
-    }
-    parser.record_skipped_lines(reader.logged());
-    parser.finish()?;
-    Ok(rows)
 }
 
 /// Appends all rows of a file to `rows`.
@@ -65,23 +48,6 @@ pub(super) fn read_into(
     }
     parser.record_skipped_lines(reader.logged());
     Ok(())
-}
-
-/// Reads one row.
-pub fn row(at: Position, row: Edn) -> Result<Row, RowError> {
-    let options = ReadOptions::default();
-    let mut parser = RowParser::new(&options);
-    let mut rows = parser.parse(at, row)?.rows;
-    parser.reject_unresolved_ambiguities()?;
-    let what = match (rows.pop(), rows.is_empty()) {
-        (Some((row, _)), true) => return Ok(row),
-        (Some(_), false) => "expected an invocation or a completion, found both in one row",
-        (None, _) => "expected an operation, found none",
-    };
-    Err(RowError {
-        at,
-        what: what.to_owned(),
-    })
 }
 
 /// Returns the ending that a `:type` stands for, or `Some(None)` for an invocation; `None` if the type is unknown.

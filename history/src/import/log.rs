@@ -20,6 +20,9 @@ use crate::event::Ending;
 /// Longest line accepted, in bytes.
 const LINE_BYTES_MAX: u64 = 16 << 20;
 
+/// Parts of the lines with which Jepsen begins to report on a history.
+const ANALYSIS_HEADINGS: [&str; 3] = ["Analyzing", "Analysis invalid", "prefix was"];
+
 /// Most characters kept of a reason.
 const ERROR_CHARS_MAX: usize = 200;
 
@@ -83,16 +86,10 @@ fn words_with_offsets(line: &str) -> impl Iterator<Item = (usize, &str)> {
         })
 }
 
-/// Reads the rows of all operations.
-pub fn rows(source: impl BufRead) -> Result<Vec<Row>, RowsError> {
-    let mut rows = Vec::new();
-    for_each_row(source, |row| rows.push(row))?;
-    Ok(rows)
-}
-
 /// Passes on each row.
 pub(super) fn for_each_row(mut source: impl BufRead, mut each: impl FnMut(Row)) -> Result<(), RowsError> {
     let mut bytes = Vec::new();
+    let mut is_in_analysis = false;
     for line in 1.. {
         let at = Position::new(line, 1);
         bytes.clear();
@@ -106,8 +103,13 @@ pub(super) fn for_each_row(mut source: impl BufRead, mut each: impl FnMut(Row)) 
         }
         let text = String::from_utf8_lossy(&bytes);
         let Some(fields) = LogLineParts::parse(&text) else {
+            is_in_analysis |= ANALYSIS_HEADINGS.iter().any(|heading| text.contains(heading));
             continue;
         };
+        // The analysis repeats operations, without the logger's prefix.
+        if is_in_analysis && text.trim_start().starts_with(fields.process) && !text.contains(" - ") {
+            continue;
+        }
         if std::str::from_utf8(&bytes).is_err() {
             let what = invalid_utf8_message(&bytes);
             return Err(RowError { at, what }.into());

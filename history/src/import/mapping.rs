@@ -1,6 +1,6 @@
 //! A user's statement of how the rows of a file are read.
 //!
-//! A mapping has four tables, and each entry replaces one guess of the importer. It is written as TOML:
+//! A mapping has five tables, and each entry replaces one guess of the importer. It is written as TOML:
 //!
 //! ```toml
 //! [fields]
@@ -15,6 +15,9 @@
 //!
 //! [values]
 //! push = "input"
+//!
+//! [omitted]
+//! "cas: swapped" = "false"
 //! ```
 
 use std::collections::BTreeMap;
@@ -34,6 +37,40 @@ pub(super) const UNDECIDED: &str = "?";
 /// The name of the outcome entry for all errors that have none of their own.
 pub(super) const OTHER_ERRORS: &str = "*";
 
+/// The name of the entry in the table of values that applies to all functions.
+pub(super) const ALL_FUNCTIONS: &str = "*";
+
+/// The value of a field in the rows that lack it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Omitted {
+    Nil,
+    False,
+    Zero,
+    Empty,
+}
+
+impl Omitted {
+    const ALL: [Self; 4] = [Self::Nil, Self::False, Self::Zero, Self::Empty];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Nil => "nil",
+            Self::False => "false",
+            Self::Zero => "zero",
+            Self::Empty => "empty",
+        }
+    }
+
+    fn value(self) -> Option<Edn> {
+        match self {
+            Self::Nil => None,
+            Self::False => Some(Edn::Bool(false)),
+            Self::Zero => Some(Edn::Int(0)),
+            Self::Empty => Some(Edn::Text(String::new())),
+        }
+    }
+}
+
 /// A table of a mapping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Section {
@@ -45,10 +82,18 @@ pub(super) enum Section {
     Outcomes,
     /// The meaning of a change's result. For a user's model: whether a function has an input, an output or both.
     Values,
+    /// The values of fields that a recorder leaves out, as with Go's `omitempty`.
+    Omitted,
 }
 
 impl Section {
-    pub(crate) const ALL: [Self; 4] = [Self::Fields, Self::Functions, Self::Outcomes, Self::Values];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Fields,
+        Self::Functions,
+        Self::Outcomes,
+        Self::Values,
+        Self::Omitted,
+    ];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -56,6 +101,7 @@ impl Section {
             Self::Functions => "functions",
             Self::Outcomes => "outcomes",
             Self::Values => "values",
+            Self::Omitted => "omitted",
         }
     }
 
@@ -66,6 +112,7 @@ impl Section {
             Self::Functions => Vec::new(),
             Self::Outcomes => OutcomeMeaning::ALL.map(OutcomeMeaning::name).to_vec(),
             Self::Values => ValueUse::ALL.map(ValueUse::name).to_vec(),
+            Self::Omitted => Omitted::ALL.map(Omitted::name).to_vec(),
         }
     }
 }
@@ -80,7 +127,7 @@ impl Section {
 /// assert!(mapping.set("outcomes", "ErrNoKey", "gone").is_err());
 /// # Ok::<(), tribunal_history::import::MappingError>(())
 /// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mapping {
     tables: [BTreeMap<String, String>; Section::ALL.len()],
 }
@@ -111,7 +158,7 @@ pub enum MappingError {
 }
 
 impl Mapping {
-    /// Sets the `meaning` of `name` in a table: `fields`, `functions`, `outcomes` or `values`.
+    /// Sets the `meaning` of `name` in a table: `fields`, `functions`, `outcomes`, `values` or `omitted`.
     ///
     /// # Errors
     /// Returns an error if the table does not exist, or has no such meaning.
@@ -148,16 +195,60 @@ impl Mapping {
         self.tables.iter().all(BTreeMap::is_empty)
     }
 
-    /// Returns the entries as an argument of `--mapping`.
+    /// Returns the flag `--mapping` with the entries, quoted for a shell.
     #[doc(hidden)]
-    pub fn to_inline(&self) -> String {
+    pub fn to_flag(&self) -> String {
         let entries = Section::ALL.into_iter().flat_map(|section| {
             let entries = self.tables[section as usize].iter();
             entries.map(move |(name, meaning)| {
                 format!("{}.{}={}", section.name(), format_toml_key(name), quote_string(meaning))
             })
         });
-        entries.collect::<Vec<_>>().join(", ")
+        format!(
+            "--mapping '{}'",
+            entries.collect::<Vec<_>>().join(", ").replace('\'', r"'\''")
+        )
+    }
+
+    /// Returns a mapping with one entry.
+    pub(super) fn of(section: Section, name: &str, meaning: &str) -> Self {
+        let mut mapping = Self::default();
+        mapping.insert(section, name, meaning);
+        mapping
+    }
+
+    /// Returns true if the results of a function are lists.
+    pub(super) fn has_lists(&self) -> bool {
+        self.names(Section::Values)
+            .any(|function| self.value_use(function) == Some(ValueUse::List))
+    }
+
+    /// Returns the fields with an entry `FUNCTION: FIELD` in a table, each with its meaning. Without a function, returns
+    /// those that have an entry for all.
+    fn fields_of<'a>(
+        &'a self,
+        section: Section,
+        function: Option<&'a str>,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.tables[section as usize].iter().filter_map(move |(name, meaning)| {
+            let (of, field) = name.split_once(": ").unzip();
+            (of == function).then_some((field.unwrap_or(name), meaning.as_str()))
+        })
+    }
+
+    /// Returns the field that has a role in one function only.
+    pub(super) fn field_in_function<'a>(&'a self, function: &'a str, role: FieldRole) -> Option<&'a str> {
+        self.fields_of(Section::Fields, Some(function))
+            .find_map(|(field, meaning)| (meaning == role.name()).then_some(field))
+    }
+
+    /// Returns the fields that have a value even in the rows that lack them, for one function or for all.
+    pub(super) fn omitted_values<'a>(&'a self, function: Option<&'a str>) -> impl Iterator<Item = (&'a str, Edn)> {
+        self.fields_of(Section::Omitted, function)
+            .filter_map(|(field, meaning)| {
+                let omitted = Omitted::ALL.into_iter().find(|omitted| omitted.name() == meaning)?;
+                Some((field, omitted.value()?))
+            })
     }
 
     /// Returns true if it gives a meaning to versions, or to the results of changes.
@@ -198,6 +289,13 @@ impl Mapping {
         self.names(Section::Outcomes).next()?;
         self.first_outcome(outcome_entry_names(function, field, said))
             .map(|(_, meaning)| meaning)
+    }
+
+    /// Like [`outcome_of`](Self::outcome_of), but only entries that name the field apply.
+    pub(super) fn outcome_in_field(&self, function: &str, field: &str, said: &Edn) -> Option<OutcomeMeaning> {
+        self.names(Section::Outcomes).find(|name| name.contains(field))?;
+        let [of_function, _, of_all, _] = outcome_entry_names(function, field, said);
+        self.first_outcome([of_function, of_all]).map(|(_, meaning)| meaning)
     }
 
     /// Returns the first of these entries that the table of outcomes has, with its meaning.

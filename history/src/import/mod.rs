@@ -8,8 +8,8 @@
 //! no memory, however large it is. [`Stream`] returns the events of Tribunal's own formats one by one, without holding
 //! them.
 //!
-//! The meaning of fields, function names and outcome words is inferred, unless a [`Mapping`] states it.
-//! [`Stream::interpretation`] returns what was applied, with the guesses that a verdict may depend on.
+//! Rows become events through a [`Mapping`]. What the user's mapping omits is inferred. [`Stream::interpretation`] returns
+//! what was applied, and each other plausible meaning as an [`Ambiguity`] with the mapping that states it.
 
 use std::fs::File;
 use std::io::{self, BufRead};
@@ -19,6 +19,8 @@ use crate::event::Event;
 use crate::id::Seq;
 use crate::{binary, jsonl};
 
+mod ambiguity;
+mod cell;
 mod client_results;
 mod clock;
 pub mod edn;
@@ -27,7 +29,6 @@ pub mod etcd;
 mod fields;
 mod functions;
 pub mod guess;
-mod ignored;
 pub mod initial;
 mod interpretation;
 pub mod jepsen;
@@ -41,20 +42,18 @@ mod row;
 mod row_scanner;
 mod sessions;
 mod stream;
-mod suspect_fields;
 mod table;
 mod text;
-mod trial;
+mod unused;
 mod vocabulary;
 
+pub use ambiguity::{Alternative, Ambiguity, AmbiguityKind, Effect};
 pub use encoded::EventPositions;
 pub use guess::Guess;
-pub use interpretation::{Ambiguity, Interpretation};
+pub use interpretation::Interpretation;
 pub use mapping::{Mapping, MappingError, ReadOptions};
 pub(crate) use sessions::SessionFormat;
 pub use stream::Stream;
-#[doc(hidden)]
-pub use trial::{Trial, TrialKind};
 
 use edn::{EdnError, Position};
 use jepsen::RowsError;
@@ -161,19 +160,13 @@ impl ImportError {
     }
 }
 
-/// Returns the format of a file that begins with `head`; `None` if it is unknown.
-pub fn recognise(head: &[u8]) -> Option<Format> {
-    detect_format(head, &Mapping::default())
-}
-
-/// Like [`recognise`], for a file whose fields may have the names in `mapping`.
+/// Returns the format of a file that begins with `head`, and whose fields may have the names in `mapping`.
 fn detect_format(head: &[u8], mapping: &Mapping) -> Option<Format> {
     if head.starts_with(&binary::MAGIC) {
         return Some(Format::Binary);
     }
-    let text = head.trim_prefix(b"\xef\xbb\xbf");
     // The reader of the format reports bytes that are not UTF-8.
-    let mut text = String::from_utf8_lossy(text);
+    let mut text = String::from_utf8_lossy(head);
     if !text.contains('\n') {
         text = text.replace('\r', "\n").into();
     }
@@ -400,9 +393,9 @@ mod tests {
             ("hello", None),
             ("", None),
         ] {
-            assert_eq!(recognise(head.as_bytes()), format, "{head}");
+            assert_eq!(detect_format(head.as_bytes(), &Mapping::default()), format, "{head}");
         }
-        assert_eq!(recognise(b"\x00\xff\xfe\xfd\xfc\xfb"), None);
+        assert_eq!(detect_format(b"\x00\xff\xfe\xfd\xfc\xfb", &Mapping::default()), None);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Reads a recorder's file in Tribunal's JSON Lines as the rows of another tool.
 //!
 //! A recorder stores whatever its client library takes and returns. As rows, its events can have any values and names, a
-//! mapping applies to them, and their results are [tried](super::trial) like those in a table.
+//! mapping applies to them, and their results are [tried](super::ambiguity) like those in a table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::BufRead;

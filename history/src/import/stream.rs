@@ -319,24 +319,6 @@ impl Stream {
         self.metadata.has_watches
     }
 
-    /// Returns true if an operation in the file does not name its client.
-    #[doc(hidden)]
-    pub fn lacks_clients(&self) -> bool {
-        self.metadata.lacks_clients
-    }
-
-    /// Returns true if the order of events omits the order of some operations of one client, which have equal times.
-    #[doc(hidden)]
-    pub fn has_ties(&self) -> bool {
-        self.metadata.has_ties
-    }
-
-    /// Returns the number of operations that began while their client's previous one was still running.
-    #[doc(hidden)]
-    pub fn overlaps(&self) -> usize {
-        self.metadata.overlaps
-    }
-
     /// Returns the processes that are not in the file, each with the client of the file that it stands for. A client
     /// continues as a new process after an indeterminate operation, and when two of its operations overlap.
     pub fn origins(&self) -> BTreeMap<ProcessId, ProcessId> {

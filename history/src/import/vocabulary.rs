@@ -24,6 +24,8 @@ pub(super) enum FieldRole {
     /// The version that a write requires, or that a read returned.
     ExpectedVersion,
     Index,
+    /// The ID of the transaction that the operation is a step of. Only a mapping states it.
+    Transaction,
     Node,
     /// A key and a value together, as in Jepsen's independent tests.
     Pair,
@@ -52,7 +54,7 @@ pub(super) enum FieldRole {
 }
 
 impl FieldRole {
-    pub(crate) const ALL: [Self; 27] = [
+    pub(crate) const ALL: [Self; 28] = [
         Self::Client,
         Self::Function,
         Self::Key,
@@ -65,6 +67,7 @@ impl FieldRole {
         Self::Version,
         Self::ExpectedVersion,
         Self::Index,
+        Self::Transaction,
         Self::Node,
         Self::Pair,
         Self::Type,
@@ -106,6 +109,7 @@ impl FieldRole {
             Self::Version => "version",
             Self::ExpectedVersion => "expected-version",
             Self::Index => "index",
+            Self::Transaction => "transaction",
             Self::Node => "node",
             Self::Pair => "pair",
             Self::Type => "type",

@@ -8,19 +8,25 @@
 //! {"ClientId": 0, "Input": {"Op": "put", "Key": "x", "Value": "a"}, "Call": 10, "Output": {}, "Return": 20}
 //! ```
 
+mod cells;
 mod logs;
+mod questions;
+mod variants;
 
 use crate::import::edn::Position;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
+pub(super) use self::cells::RowCells;
+use self::variants::{ResultVariant, unwrap_result};
+use super::cell::parse_printed;
 use super::clock::{RecordedTime, is_zero_date, parse_time_field};
 use super::edn::Edn;
-use super::functions::is_builtin_function;
-use super::interpretation::{Ambiguity, MappingEntry};
-use super::mapping::{Mapping, ReadOptions, Section};
+use super::functions::{canonical_name, is_builtin_function};
+use super::interpretation::MappingEntry;
+use super::mapping::{ALL_FUNCTIONS, Mapping, ReadOptions, Section};
 use super::outcome::{OutcomeSignal, SignalSource, known_flag_meaning, known_word_meaning};
-use super::reading::{RowError, abbreviate, mapping_entry_name, normalize_json_numbers, row_error};
+use super::reading::{RowError, ValueUse, abbreviate, is_write, mapping_entry_name, normalize_json_numbers, row_error};
 use super::vocabulary::{FieldRole, meaning_of, normalize_name};
 use crate::names::UnknownName;
 
@@ -61,7 +67,8 @@ pub(super) struct Field {
     pub is_stated: bool,
     name: String,
     parent: Option<FieldId>,
-    role: Option<FieldRole>,
+    /// The role that the mapping or its name gives it.
+    pub role: Option<FieldRole>,
     /// Of two fields with the same role, the one with the lower rank counts.
     rank: usize,
     /// The unit in the name of a time or a duration.
@@ -79,60 +86,6 @@ struct IgnoredValues {
     first: Position,
     distinct: BTreeSet<String>,
     has_repeats: bool,
-}
-
-/// The content of one row, by role.
-#[derive(Debug, Default)]
-pub(super) struct RowCells {
-    slots: [Option<(FieldId, Edn)>; FieldRole::Node as usize + 1],
-    /// The words that may give the type of the row or the outcome, the most reliable first.
-    pub signals: Vec<OutcomeSignal>,
-    pub time: Option<RecordedTime>,
-    pub start: Option<RecordedTime>,
-    pub end: Option<RecordedTime>,
-    /// The field of the last time in the row.
-    pub time_field: Option<FieldId>,
-    /// True if that time is written with a fraction.
-    pub has_fraction: bool,
-    /// The duration; nil if its cell is empty.
-    pub duration: Option<(FieldId, Edn)>,
-    /// The numbered arguments, in order.
-    pub arguments: Vec<(FieldId, Edn)>,
-    /// The field for the expected value, if it is null.
-    pub null_condition: Option<FieldId>,
-    /// Whether a delete found a value, with the field that says so, unless the outcome does.
-    pub found: Option<(Option<FieldId>, bool)>,
-    pub is_final: bool,
-    /// A hash of the ID of the request, which may pair its two rows.
-    pub request_id: Option<u64>,
-    /// The flags among the signals, once those have decided the outcome.
-    pub flags: Vec<(FieldId, Edn)>,
-    /// The fields that have no role.
-    pub unknown: Vec<(FieldId, Edn)>,
-    /// The values of fields that are usually irrelevant, such as `note`.
-    pub remarks: Vec<(FieldId, Edn)>,
-    /// True if the row is an operation on a log, with its messages and offsets in fields.
-    pub is_log: bool,
-    /// A field with a list of objects, which may be the operations.
-    pub list: Option<FieldId>,
-}
-
-impl RowCells {
-    pub(crate) fn get(&self, role: FieldRole) -> Option<&Edn> {
-        self.slots[role as usize].as_ref().map(|(_, value)| value)
-    }
-
-    pub(crate) fn field(&self, role: FieldRole) -> Option<FieldId> {
-        self.slots[role as usize].as_ref().map(|(field, _)| *field)
-    }
-
-    pub(crate) fn take(&mut self, role: FieldRole) -> Option<Edn> {
-        self.slots[role as usize].take().map(|(_, value)| value)
-    }
-
-    pub(crate) fn set(&mut self, role: FieldRole, field: FieldId, value: Edn) {
-        self.slots[role as usize] = Some((field, value));
-    }
 }
 
 /// Reads a cell that marks its row.
@@ -189,6 +142,7 @@ impl FieldTable {
         let mut row = std::mem::take(&mut self.row);
         self.append_fields(&mut row, None, pairs, &options.mapping);
         if row.iter().any(|(_, value)| matches!(value, Edn::Map(_))) {
+            self.flatten_function_variant(&mut row, options);
             self.flatten_field_groups(&mut row, options);
         }
 
@@ -201,10 +155,18 @@ impl FieldTable {
                 .iter()
                 .any(|(id, _)| matches!(self[*id].role, Some(FieldRole::Value | FieldRole::Input)));
         if !options.mapping.is_empty() {
+            let present = row.iter().filter(|(_, value)| *value != Edn::Nil);
+            cells.present = present.map(|(id, _)| *id).collect();
+            for (id, value) in self.omitted_cells(&cells, None, &options.mapping) {
+                row.retain(|(other, _)| *other != id);
+                row.push((id, value));
+                cells.present.push(id);
+            }
             self.join_fields_with_same_role(&mut row, FieldRole::Key);
             self.join_fields_with_same_role(&mut row, FieldRole::Client);
         }
 
+        let is_printed = options.mapping.value_use(ALL_FUNCTIONS) == Some(ValueUse::Printed);
         for (id, mut value) in row.drain(..) {
             let role = if cells.is_log {
                 self[id].role_in_log(has_value)
@@ -213,8 +175,9 @@ impl FieldTable {
             } else {
                 self[id].role
             };
-            if is_json && role.is_some_and(|role| (FieldRole::Key..=FieldRole::ExpectedVersion).contains(&role)) {
-                value = normalize_json_numbers(value);
+            if role.is_some_and(|role| (FieldRole::Key..=FieldRole::ExpectedVersion).contains(&role)) {
+                value = if is_json { normalize_json_numbers(value) } else { value };
+                value = if is_printed { parse_printed(value) } else { value };
             }
             self.assign_to_role(at, &mut cells, (id, role), value)?;
         }
@@ -228,6 +191,39 @@ impl FieldTable {
             cells.start = cells.time.take();
         }
         Ok(cells)
+    }
+
+    /// Adds the cells that the rows of one function omit.
+    pub(crate) fn add_omitted_cells(
+        &mut self,
+        at: Position,
+        cells: &mut RowCells,
+        (function, mapping): (&str, &Mapping),
+    ) -> Result<(), RowError> {
+        for (id, value) in self.omitted_cells(cells, Some(function), mapping) {
+            cells.signals.retain(|signal| signal.field != id);
+            cells.take_field(|other| other == id);
+            self.assign_to_role(at, cells, (id, self[id].role), value)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the fields that a row lacks, and that the mapping has values for.
+    fn omitted_cells(&mut self, cells: &RowCells, function: Option<&str>, mapping: &Mapping) -> Vec<(FieldId, Edn)> {
+        let stated = mapping.omitted_values(function);
+        let all = stated.filter_map(|(path, value)| Some((self.find_or_add_path(path, mapping)?, value)));
+        all.filter(|(id, _)| !cells.present.contains(id)).collect()
+    }
+
+    /// Like [`find_or_add_field`](Self::find_or_add_field), for a name in the mapping.
+    fn find_or_add_path(&mut self, path: &str, mapping: &Mapping) -> Option<FieldId> {
+        let known = self.fields.iter().position(|field| field.path == path);
+        known.or_else(|| {
+            let mut names = path.split('.').map(|name| Edn::Text(name.to_owned()));
+            names.try_fold(None, |parent, name| {
+                self.find_or_add_field(parent, &name, mapping).map(Some)
+            })?
+        })
     }
 
     /// Returns true for a field such as `response_time_ms`, if its unit shows that it is no reading of the row's clock.
@@ -261,9 +257,10 @@ impl FieldTable {
         }
     }
 
-    /// Returns true if a row had a field with this name.
-    pub(crate) fn has_field(&self, path: &str) -> bool {
-        self.fields.iter().any(|field| field.path == path)
+    /// Returns true if a row had the field that an entry of the mapping names, perhaps after a function.
+    pub(crate) fn has_field(&self, name: &str) -> bool {
+        let path = name.split_once(": ").map_or(name, |(_, path)| path);
+        self.fields.iter().any(|field| field.path == name || field.path == path)
     }
 
     fn append_fields(
@@ -352,6 +349,12 @@ impl FieldTable {
     fn flatten_field_groups(&mut self, row: &mut Vec<(FieldId, Edn)>, options: &ReadOptions) {
         let mut inner_roles = Vec::new();
         let mut wrappers = Vec::new();
+        let function = row.iter().find_map(|(id, value)| match (self[*id].role, value) {
+            (Some(FieldRole::Function | FieldRole::Type), Edn::Text(name)) => {
+                canonical_name(options.mapping.get(Section::Functions, name).unwrap_or(name))
+            }
+            _ => None,
+        });
         for (id, value) in row.iter() {
             let (Edn::Map(pairs), scope @ (FieldScope::Input | FieldScope::Output)) = (value, self[*id].inner_scope())
             else {
@@ -369,7 +372,13 @@ impl FieldTable {
                 inner_roles.extend(role.filter(|_| scope == FieldScope::Input));
             }
             // A request or a response such as {"value": 5} stands for the value in it.
-            wrappers.extend((is_wrapper && is_known && !options.is_for_model).then_some(*id));
+            let is_wrapper = is_wrapper && is_known;
+            // The response to a change is no value, and its flags may be the outcome.
+            let has_flags = pairs.iter().any(|(_, value)| matches!(value, Edn::Bool(_)));
+            let is_response = scope == FieldScope::Output
+                && function.is_some_and(|function| function == "cas" || is_write(function) && has_flags)
+                && matches!(unwrap_result(value.clone()), ResultVariant::Plain(_));
+            wrappers.extend(((is_wrapper || is_response) && !options.is_for_model).then_some(*id));
         }
         let has = |role| row.iter().any(|(id, _)| self[*id].role == Some(role));
         let is_inside = |role| inner_roles.contains(&role) && !has(role);
@@ -406,8 +415,14 @@ impl FieldTable {
             && !field.is_jepsen
             && !field.is_stated
             && !matches!(role, Some(FieldRole::Input | FieldRole::Output));
-        if may_be_list && matches!(&value, Edn::List(rows) if matches!(rows.first(), Some(Edn::Map(_)))) {
-            cells.list = Some(id);
+        if let (true, Edn::List(rows)) = (may_be_list, &value)
+            && let Some(Edn::Map(first)) = rows.first()
+        {
+            let known = first
+                .iter()
+                .filter_map(|(name, _)| meaning_of(&mapping_entry_name(name)));
+            cells.list = cells.list.max(Some((known.count(), id)));
+            cells.remarks.push((id, value));
             return Ok(());
         }
         if matches!(role, None | Some(FieldRole::Ignore)) && field.is_request_id() {
@@ -418,19 +433,18 @@ impl FieldTable {
             source,
             word,
         };
-        // Rust's `Result` is a map with one member.
-        if let (Some(FieldRole::Result | FieldRole::Output | FieldRole::Outcome), Edn::Map(pairs)) = (role, &value)
-            && let [(Edn::Text(variant), content)] = &pairs[..]
-            && matches!(variant.as_str(), "Ok" | "Err")
-        {
-            match (variant.as_str(), content.clone()) {
-                ("Err", Edn::Nil) => cells.signals.push(signal(SignalSource::Error, Edn::Bool(true))),
-                ("Err", error) => cells.signals.push(signal(SignalSource::Error, error)),
-                (_, content) => return self.assign_slot(cells, (id, FieldRole::Output), content),
-            }
-            self.record_role(id, role.unwrap_or(FieldRole::Result));
-            return Ok(());
-        }
+        let value = match role {
+            Some(role @ (FieldRole::Result | FieldRole::Output | FieldRole::Outcome)) => match unwrap_result(value) {
+                ResultVariant::Plain(value) => value,
+                ResultVariant::Success(content) => return self.assign_slot(cells, (id, FieldRole::Output), content),
+                ResultVariant::Error(error) => {
+                    cells.signals.push(signal(SignalSource::Error, error));
+                    self.record_role(id, role);
+                    return Ok(());
+                }
+            },
+            _ => value,
+        };
         if role == Some(FieldRole::Expected) && value == Edn::Nil {
             cells.null_condition = Some(id);
         }
@@ -492,6 +506,11 @@ impl FieldTable {
             // A response may repeat the key of its request.
             FieldRole::Ignore if field.scope == FieldScope::Output && field.normalized == "key" => {}
             FieldRole::Ignore => cells.remarks.push((id, value)),
+            // A name such as `server` or `address` may also stand for an object.
+            FieldRole::Node if !field.is_stated && !field.normalized.starts_with("node") => {
+                cells.remarks.push((id, value.clone()));
+                return self.assign_slot(cells, (id, role), value);
+            }
             _ => return self.assign_slot(cells, (id, role), value),
         }
         self.record_role(id, role);
@@ -556,7 +575,7 @@ impl FieldTable {
                 cells.has_fraction = matches!(&value, Edn::Text(text) | Edn::Other(text) if text.contains('.'));
                 self.record_role(id, role);
             }
-            (_, Some(_)) => {}
+            (_, Some(_)) => cells.remarks.push((id, value)),
             (_, None) if field.is_jepsen => {}
             (FieldRole::Start, None) if is_builtin_function(&value) => {
                 return self.assign_slot(cells, (id, FieldRole::Function), value);
@@ -602,48 +621,6 @@ impl FieldTable {
         if is_invocation && may_be_key && values.distinct.len() < VALUES_MAX {
             values.has_repeats |= !values.distinct.insert(abbreviate(value));
         }
-    }
-
-    /// Returns the unknown fields that repeat a few values. If no operation has a key, one of them may be the key, and
-    /// checking all objects as one would report false violations.
-    pub(crate) fn key_field_ambiguities(&self) -> impl Iterator<Item = Ambiguity> {
-        self.fields.iter().filter_map(|field| {
-            let values = field.ignored.as_ref()?;
-            (values.has_repeats && values.distinct.len() > 1).then(|| Ambiguity {
-                at: values.first,
-                section: Section::Fields,
-                name: field.path.clone(),
-                guess: None,
-                alternatives: vec![FieldRole::Key.name(), FieldRole::Ignore.name()],
-                problem: format!("the unknown field {:?} may be the key of the operation", field.path),
-            })
-        })
-    }
-
-    /// Returns the ignored fields whose names suggest a role that a check depends on.
-    pub(crate) fn role_ambiguities(&self) -> impl Iterator<Item = Ambiguity> {
-        let is_log = self.fields.iter().any(|field| field.used_as == Some(FieldRole::Offset));
-        self.fields
-            .iter()
-            .filter(|field| !field.is_stated)
-            .filter_map(move |field| {
-                let (role, meaning) = match field.normalized.as_str() {
-                    "final" | "isfinal" => (FieldRole::Final, "mark the final reads"),
-                    "topic" | "partition" if is_log => (FieldRole::Key, "be a part of the key"),
-                    name if is_log && name.contains("offset") => (FieldRole::Offset, "be the requested offset"),
-                    _ => return None,
-                };
-                let is_ignored =
-                    field.used_as == Some(FieldRole::Ignore) || field.used_as.is_none() && field.ignored.is_some();
-                is_ignored.then(|| Ambiguity {
-                    at: field.ignored.as_ref().map_or(Position::FIRST, |values| values.first),
-                    section: Section::Fields,
-                    name: field.path.clone(),
-                    guess: Some(FieldRole::Ignore.name()),
-                    alternatives: vec![role.name()],
-                    problem: format!("the field {:?} may {meaning}", field.path),
-                })
-            })
     }
 
     /// Returns the field that has the values of operations, unless the mapping states its role.
@@ -726,6 +703,16 @@ impl Field {
             self.role,
             Some(FieldRole::Ignore | FieldRole::Duration | FieldRole::Type | FieldRole::Output | FieldRole::Result)
         )
+    }
+
+    /// Returns true if the mapping or its use in other rows leaves it no other role.
+    pub(crate) fn has_fixed_role(&self) -> bool {
+        self.is_stated || self.has_results() || self.role == Some(FieldRole::Duration)
+    }
+
+    /// Returns true if its name is as usual for an object as for a node.
+    pub(crate) fn may_be_address(&self) -> bool {
+        matches!(self.normalized.as_str(), "address" | "target")
     }
 
     /// Returns true if the mapping says that no verdict depends on it.

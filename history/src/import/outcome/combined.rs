@@ -1,8 +1,8 @@
 //! Outcomes that no single word of a row decides: words that contradict each other, and the default for errors.
 
+use super::super::ambiguity::Ambiguity;
 use super::super::edn::Edn;
 use super::super::fields::FieldTable;
-use super::super::interpretation::Ambiguity;
 use super::super::mapping::{Mapping, OTHER_ERRORS, Section};
 use super::super::reading::is_write;
 use super::{
@@ -30,14 +30,8 @@ impl OutcomeCase {
     /// Returns the question about signals that contradict each other, unless the mapping has answered it.
     pub(super) fn conflict_ambiguity(&self) -> Option<Ambiguity> {
         let combined = self.combined.as_ref()?;
-        Some(Ambiguity {
-            at: self.first,
-            section: Section::Outcomes,
-            alternatives: vec![combined.alternative?.name()],
-            name: combined.name.clone(),
-            guess: Some(combined.meaning.name()),
-            problem: format!("the outcomes in {:?} contradict each other", combined.name),
-        })
+        let problem = format!("the outcomes in {:?} contradict each other", combined.name);
+        Some(self.ambiguity(&combined.name, [combined.alternative?], problem))
     }
 
     fn weighted_signals(&self) -> impl Iterator<Item = (&OutcomeSignal, WeightedMeaning)> {

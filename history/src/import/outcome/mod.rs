@@ -6,6 +6,7 @@
 //! signal that could mean something else is recorded as an [`Ambiguity`].
 
 mod combined;
+mod omitted;
 mod words;
 
 use crate::import::edn::Position;
@@ -15,15 +16,15 @@ use self::combined::CombinedOutcome;
 use self::words::{NO_ERRORS, is_error_status, is_success, may_be_mismatch, may_be_not_found, names_known_cause};
 pub(super) use self::words::{
     contains_any, find_indeterminate_phrase, indicates_no_error, is_error, is_mismatch, is_not_found, is_one_of,
-    is_placeholder, known_flag_meaning, known_word_meaning, may_be_not_found_phrase,
+    is_placeholder, known_flag_meaning, known_word_meaning, may_be_not_found_phrase, may_mean_missing,
 };
+use super::ambiguity::{Ambiguity, AmbiguityKind, Effect};
 use super::edn::Edn;
 use super::fields::{FieldId, FieldScope, FieldTable};
 use super::functions::Function;
-use super::interpretation::{Ambiguity, MappingEntry};
+use super::interpretation::MappingEntry;
 use super::mapping::{Mapping, OTHER_ERRORS, Section, outcome_entry_names};
 use super::reading::{ValueUse, abbreviate, is_write, mapping_entry_name};
-use super::trial::{Trial, TrialKind};
 use super::vocabulary::normalize_name;
 
 /// The meaning of a word for an operation.
@@ -189,7 +190,7 @@ impl OutcomeSignal {
 
     fn is_no_error(&self) -> bool {
         let text = normalize_name(&mapping_entry_name(&self.word));
-        text.is_empty() && !matches!(self.word, Edn::Map(_)) || is_one_of(NO_ERRORS, &text)
+        text.is_empty() && !matches!(self.word, Edn::Map(_)) || is_one_of(NO_ERRORS, &text) || is_success(&self.word)
     }
 
     /// Returns the name of its entry in a mapping. Booleans, numbers and empty cells mean nothing without their field.
@@ -335,14 +336,8 @@ impl OutcomeTable {
         let function = &case.function.name;
         let question = case.conflict_ambiguity().or_else(|| {
             let (_, alternatives) = case.alternative_meanings(fields, true, true).pop()?;
-            Some(Ambiguity {
-                at: case.first,
-                section: Section::Outcomes,
-                name: format!("{function}: {OTHER_ERRORS}"),
-                guess: Some(case.meaning().name()),
-                alternatives: alternatives.into_iter().map(OutcomeMeaning::name).collect(),
-                problem: format!("it is unclear what this and many other errors mean for {function}"),
-            })
+            let problem = format!("it is unclear what this and many other errors mean for {function}");
+            Some(case.ambiguity(&format!("{function}: {OTHER_ERRORS}"), alternatives, problem))
         });
 
         let is_new = |new: &Ambiguity| self.overflow.iter().all(|old| old.name != new.name);
@@ -444,7 +439,7 @@ impl OutcomeTable {
     }
 
     /// Returns the readings in which a delete that returned false has found nothing, and has not failed.
-    pub(crate) fn delete_trials(&self, fields: &FieldTable) -> impl Iterator<Item = Trial> {
+    pub(crate) fn delete_ambiguities(&self, fields: &FieldTable) -> impl Iterator<Item = Ambiguity> {
         let deletes = self.cases.iter().filter(|case| case.function.usual == "delete");
         deletes.filter_map(|case| {
             let index = case.decisive?;
@@ -454,24 +449,10 @@ impl OutcomeTable {
                 .then_some(())?;
             let word = signal.entry_name(fields);
             let name = format!("{}: {word}", case.function.name);
-            let absent = OutcomeMeaning::Absent.name();
-            let mut mapping = Mapping::default();
-            mapping.insert(Section::Outcomes, &name, absent);
-            mapping.insert(Section::Values, &case.function.name, ValueUse::Found.name());
-            Some(Trial {
-                kind: TrialKind::Detail,
-                question: Ambiguity {
-                    at: case.first,
-                    section: Section::Outcomes,
-                    name,
-                    guess: Some(weighted.meaning.name()),
-                    alternatives: vec![absent],
-                    problem: format!("it is unclear what {word:?} means for {}", case.function.name),
-                },
-                readings: vec![(absent, mapping)],
-                covers: Vec::new(),
-                is_speculative: false,
-            })
+            let problem = format!("it is unclear what {word:?} means for {}", case.function.name);
+            let ambiguity = case.ambiguity(&name, [OutcomeMeaning::Absent], problem);
+            let ambiguity = ambiguity.with_entry(Section::Values, &case.function.name, ValueUse::Found.name());
+            Some(ambiguity.of_kind(AmbiguityKind::Detail))
         })
     }
 
@@ -502,14 +483,14 @@ impl OutcomeTable {
             let has_succeeded = self.succeeded.contains(function);
             let mut found = case.alternative_meanings(fields, has_succeeded, case.has_empty_output);
             found.extend(self.varying_flags(case, fields).map(|signal| {
-                let may_be_fail = is_write(case.function.usual) && fields[signal.field].scope == FieldScope::Output;
-                (
-                    signal,
-                    [OutcomeMeaning::Info]
-                        .into_iter()
-                        .chain(may_be_fail.then_some(OutcomeMeaning::Fail))
-                        .collect(),
-                )
+                let is_rejection = case.function.usual == "cas" && signal.word == Edn::Bool(false);
+                let is_result = is_write(case.function.usual) && fields[signal.field].scope == FieldScope::Output;
+                let others = [
+                    Some(OutcomeMeaning::Info),
+                    (is_result || is_rejection).then_some(OutcomeMeaning::Fail),
+                    is_rejection.then_some(OutcomeMeaning::Mismatch),
+                ];
+                (signal, others.into_iter().flatten().collect())
             }));
             for (signal, alternatives) in found {
                 let word = signal.entry_name(fields);
@@ -521,17 +502,16 @@ impl OutcomeTable {
                 let is_unknown =
                     signal.source == SignalSource::Outcome && !matches!(signal.word, Edn::Bool(_) | Edn::Nil);
                 let is_open = is_unknown && !has_succeeded && alternatives.contains(&OutcomeMeaning::Ok);
-                ambiguities.push(Ambiguity {
-                    at: case.first,
-                    section: Section::Outcomes,
-                    name,
-                    guess: (!is_open).then(|| case.meaning().name()),
-                    alternatives: alternatives.into_iter().map(OutcomeMeaning::name).collect(),
-                    problem: match is_open {
-                        true => format!("unknown outcome {word:?}, and no {function} is known to have succeeded"),
-                        false => format!("it is unclear what {word:?} means for {function}"),
-                    },
-                });
+                let problem = match is_open {
+                    true => format!("unknown outcome {word:?}, and no {function} is known to have succeeded"),
+                    false => format!("it is unclear what {word:?} means for {function}"),
+                };
+                let mut ambiguity = case.ambiguity(&name, alternatives, problem);
+                if is_open {
+                    ambiguity.guess = None;
+                    ambiguity = ambiguity.or(Effect::Changes, [OutcomeMeaning::Info.name()]);
+                }
+                ambiguities.push(ambiguity);
             }
         }
         ambiguities
@@ -619,6 +599,21 @@ impl OutcomeCase {
         weighted.map_or(OutcomeMeaning::Ok, |weighted| weighted.meaning)
     }
 
+    /// Returns the ambiguity of the entry `name`, whose guess is the meaning of this case.
+    fn ambiguity(&self, name: &str, others: impl IntoIterator<Item = OutcomeMeaning>, problem: String) -> Ambiguity {
+        let guess = self.meaning();
+        let ambiguity = Ambiguity::new(self.first, (Section::Outcomes, name), Some(guess.name()), problem);
+        others.into_iter().fold(ambiguity, |ambiguity, other| {
+            // An indeterminate operation allows everything that any other outcome does.
+            let effect = match (guess, other) {
+                (OutcomeMeaning::Info, _) => Effect::Restricts,
+                (_, OutcomeMeaning::Info) => Effect::Relaxes,
+                _ => Effect::Changes,
+            };
+            ambiguity.or(effect, [other.name()])
+        })
+    }
+
     /// Returns the signals of an unsuccessful operation that may mean something else, each with the other meanings.
     fn alternative_meanings(
         &self,
@@ -655,7 +650,7 @@ impl OutcomeCase {
                 // Go's `ok` has many meanings, and is false wherever it was not set.
                 let is_go = field.scope == FieldScope::Output
                     || ["ok", "swapped", "output"].contains(&field.normalized.as_str())
-                    || is_cas && field.has_results();
+                    || is_cas;
                 let mut weights = others.filter_map(|(_, weighted)| weighted.map(|weighted| weighted.weight));
                 let is_unexplained = is_go && !weights.clone().any(|weight| weight == Precedence::Message);
                 let has_absent_flag = weights.any(|weight| weight == Precedence::AbsentFlag);

@@ -148,7 +148,7 @@ pub(in super::super) fn may_be_not_found_phrase(text: &str) -> bool {
 
 /// Returns true for a text that programs print in place of a missing value.
 pub(in super::super) fn is_placeholder(text: &str) -> bool {
-    const PLACEHOLDERS: [&str; 11] = [
+    const PLACEHOLDERS: [&str; 13] = [
         "<nil>",
         "(nil)",
         "nil",
@@ -159,9 +159,30 @@ pub(in super::super) fn is_placeholder(text: &str) -> bool {
         "none",
         "undefined",
         "n/a",
+        "nan",
+        "<na>",
         "-",
     ];
     PLACEHOLDERS.iter().any(|word| word.eq_ignore_ascii_case(text))
+}
+
+/// Returns true for a value that some programs return for a missing key, or for an empty queue.
+pub(in super::super) fn may_mean_missing(value: &Edn) -> bool {
+    match value {
+        Edn::Int(number) => *number <= 0 || [i32::MAX.into(), u32::MAX.into(), i64::MAX].contains(number),
+        Edn::Text(text) if text.len() < 32 && !text.bytes().any(|byte| byte.is_ascii_digit()) => {
+            let word = normalize_name(text);
+            contains_any(
+                "nil null none empty missing absent undef unset notfound novalue nokey",
+                &word,
+            ) || is_one_of("na nan nothing bottom", &word)
+                || word.is_empty()
+        }
+        Edn::Text(text) => matches!(text.as_str(), "0" | "-1"),
+        Edn::Other(text) => matches!(text.as_str(), "NaN" | "18446744073709551615"),
+        Edn::Bool(truth) => !truth,
+        _ => false,
+    }
 }
 
 pub(super) fn may_be_not_found(said: &Edn) -> bool {

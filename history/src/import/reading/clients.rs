@@ -55,8 +55,6 @@ pub(in super::super) struct ClientNumbering {
     pub origins: BTreeMap<u32, u32>,
     /// Numbers that continue a session, each with the number under which that session began.
     pub sessions: BTreeMap<u32, u32>,
-    /// True if two operations of a session overlap in the order of events, because of equal times.
-    pub has_ties: bool,
     /// Number of operations that began while their client's previous one was still running.
     pub overlaps: usize,
 }
@@ -110,7 +108,6 @@ pub(super) fn assign_client_numbers(rows: &mut Rows) -> ClientNumbering {
     });
     let mut clients = ClientNumbering {
         free: numbers.max().map_or(0, |last| last.saturating_add(1)),
-        has_ties: !rows.sessions.is_empty(),
         sessions: rows.sessions.clone(),
         ..ClientNumbering::default()
     };

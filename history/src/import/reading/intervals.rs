@@ -191,7 +191,6 @@ fn assign_processes(
             busy.pop_first();
             idle.insert(process);
         }
-        clients.has_ties |= busy.first().is_some_and(|(end, _)| *end == interval.start);
 
         let process = idle
             .pop_first()

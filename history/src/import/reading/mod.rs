@@ -8,6 +8,7 @@
 //! - **Endings** (`operations`): `:fail` did not happen, for whatever reason; `:info` may have happened, and its client
 //!   continues as another process.
 //! - **Excerpts** (`excerpt`): state from before a history that was cut may have been written at any time.
+//! - **Transactions** (`transactions`): if rows name their transaction, they are its steps.
 //! - **Faults** (`faults`): actions of the nemesis are on its lane, from the start of a fault to its end.
 //!
 //! The reader of a format creates [`Row`]s, or `Recorded` operations if its rows are whole operations, and implements
@@ -38,6 +39,7 @@ mod plain;
 mod request_ids;
 mod rows;
 mod signatures;
+mod transactions;
 mod values;
 
 pub(crate) use clients::Who;
@@ -93,37 +95,6 @@ pub struct RowError {
 
 pub(super) fn row_error<T>(at: Position, what: impl Into<String>) -> Result<T, RowError> {
     Err(RowError { at, what: what.into() })
-}
-
-/// A history read from rows.
-#[derive(Clone, Debug, Default)]
-pub struct Reading {
-    /// The events in order, numbered from 0.
-    pub events: Vec<Event>,
-    /// Position of each event's row.
-    pub positions: Vec<Position>,
-    /// Notes for the user on how the rows were read, one sentence each.
-    pub notes: Vec<String>,
-}
-
-/// Reads the rows of a history by the rules above.
-pub fn read(rows: Vec<Row>) -> Result<Reading, RowError> {
-    let mut packed = Rows::default();
-    rows.into_iter().for_each(|row| packed.push(&row));
-    let mut reading = Reading::default();
-    let mut metadata = ImportMetadata::default();
-    for_each_event(
-        packed,
-        &ReadOptions::default(),
-        &mut metadata,
-        &mut |event, at: Position| {
-            reading.events.push(event);
-            reading.positions.push(at);
-            Ok(())
-        },
-    )?;
-    reading.notes = metadata.notes;
-    Ok(reading)
 }
 
 /// Receives each event with the position of its row, and may reject it with a reason.
@@ -184,8 +155,6 @@ pub(super) struct ImportMetadata {
     pub origins: BTreeMap<u32, u32>,
     /// True if an operation does not name its client.
     pub lacks_clients: bool,
-    /// See [`ClientNumbering::has_ties`].
-    pub has_ties: bool,
     /// See [`ClientNumbering::overlaps`].
     pub overlaps: usize,
     /// True if the history was read as one whose beginning is missing.
@@ -200,7 +169,7 @@ pub(super) struct ImportMetadata {
     pub interpretation: Option<Interpretation>,
 }
 
-/// Like [`read`], but passes on each event as soon as it is complete, so that they are not all held.
+/// Reads the rows of a history by the rules above, and passes on each event as soon as it is complete.
 pub(super) fn for_each_event(
     mut rows: Rows,
     options: &ReadOptions,
@@ -209,6 +178,9 @@ pub(super) fn for_each_event(
 ) -> Result<(), RowError> {
     let mut clients = clients::assign_client_numbers(&mut rows);
     metadata.lacks_clients = rows.heads.iter().any(|head| head.who == rows::ProcessKey::Anonymous);
+    // Only transactions can append to lists.
+    let appends_to_lists = options.mapping.has_lists() && rows.has_function("append") && !options.is_for_model;
+    rows.has_steps = !rows.transaction_ids.is_empty() || appends_to_lists;
     order::sort_rows(&mut rows, &mut clients)?;
     let label = options
         .has_labels
@@ -264,7 +236,6 @@ pub(super) fn for_each_event(
             .chain(keys.skipped_operations_note())
             .chain(clients.numbering_note()),
     );
-    metadata.has_ties = clients.has_ties;
     metadata.overlaps = clients.overlaps;
     metadata.origins = clients.origins;
     Ok(())

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use super::clients::ClientNumbering;
 use super::rows::{ProcessKey, RowHeader, Rows};
-use super::{RowError, intervals, request_ids, row_error};
+use super::{RowError, intervals, request_ids, row_error, transactions};
 
 /// Largest contradiction that results from taking an index and a time one after the other.
 const JITTER_NS: i64 = 10_000_000;
@@ -35,6 +35,9 @@ pub(in super::super) struct TimedRow<'a> {
 pub(super) fn sort_rows(rows: &mut Rows, clients: &mut ClientNumbering) -> Result<(), RowError> {
     rows.unify_time_units();
     require_shared_clock(rows)?;
+    if rows.has_steps {
+        transactions::group_steps(rows)?;
+    }
     if rows.is_whole {
         return intervals::sort_and_assign_processes(rows, clients);
     }
@@ -298,7 +301,6 @@ pub(in super::super) fn order_timed_rows(marks: &[TimedRow<'_>], clients: &mut C
             Some((who, end)) if *end != u32::MAX && !is_over[*end as usize] => match mark.client {
                 u32::MAX => clients.allocate_number(),
                 client if starts_later || !unsorted_clients.contains_key(&client) => {
-                    clients.has_ties = true;
                     clients.allocate_session_successor(*who)
                 }
                 client => clients.allocate_successor(client),

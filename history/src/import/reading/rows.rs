@@ -36,6 +36,10 @@ pub(in super::super) struct Rows {
     pub(super) sessions: BTreeMap<u32, u32>,
     /// The index of each row that names its request, with a hash of the ID, until the rows are sorted.
     pub(super) request_ids: Vec<(usize, u64)>,
+    /// True if the operations are the steps of transactions.
+    pub(super) has_steps: bool,
+    /// Like `request_ids`, for the rows that name their transaction.
+    pub(super) transaction_ids: Vec<(usize, u64)>,
     /// True if a time has decimals.
     has_decimals: bool,
 }
@@ -159,6 +163,8 @@ impl Rows {
             }
             self.request_ids
                 .extend(parsed.request_id.map(|id| (self.heads.len(), id)));
+            self.transaction_ids
+                .extend(parsed.transaction_id.map(|id| (self.heads.len(), id)));
             head.is_final = parsed.is_final;
             head.has_one_value = parsed.has_one_value;
             self.has_decimals |= matches!(clock, TimeNotation::Decimal(_));

@@ -8,10 +8,11 @@
 use crate::import::edn::Position;
 use std::collections::BTreeMap;
 
+use super::super::ambiguity::{Ambiguity, AmbiguityKind, Effect};
 use super::super::edn::Edn;
 use super::super::fields::is_go_zero_value;
 use super::super::functions::canonical_name;
-use super::super::interpretation::{Ambiguity, Interpretation, MappingEntry};
+use super::super::interpretation::{Interpretation, MappingEntry};
 use super::super::mapping::{Mapping, Section};
 use super::Row;
 use super::rows::{ProcessKey, Rows};
@@ -45,10 +46,14 @@ pub(in super::super) enum ValueUse {
     Count,
     /// The value of an increment is its result.
     Total,
+    /// The result of a read is a list, even without brackets.
+    List,
+    /// A string stands for the value that it spells, such as a number.
+    Printed,
 }
 
 impl ValueUse {
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Input,
         Self::Output,
         Self::Both,
@@ -58,6 +63,8 @@ impl ValueUse {
         Self::Existed,
         Self::Count,
         Self::Total,
+        Self::List,
+        Self::Printed,
     ];
 
     pub(crate) fn named(name: &str) -> Option<Self> {
@@ -66,7 +73,10 @@ impl ValueUse {
 
     /// Returns true if it gives a meaning to the result of a change.
     pub(crate) fn is_detail(self) -> bool {
-        !matches!(self, Self::Input | Self::Output | Self::Both)
+        !matches!(
+            self,
+            Self::Input | Self::Output | Self::Both | Self::List | Self::Printed
+        )
     }
 
     /// Returns the member of an output that holds the result.
@@ -90,6 +100,8 @@ impl ValueUse {
             Self::Existed => "existed",
             Self::Count => "count",
             Self::Total => "total",
+            Self::List => "list",
+            Self::Printed => "printed",
         }
     }
 }
@@ -146,13 +158,16 @@ impl FunctionSignatures {
                     meaning: value_use.name().to_owned(),
                     count: 0,
                 }));
-            interpretation.ambiguities.extend(other.map(|other| Ambiguity {
-                at: evidence.first,
-                section: Section::Values,
-                name: function.clone(),
-                guess: Some(value_use.name()),
-                alternatives: vec![other.name()],
-                problem: format!("it is unclear whether the value of {function} is its input or its output"),
+            interpretation.ambiguities.extend(other.map(|other| {
+                let problem = format!("it is unclear whether the value of {function} is its input or its output");
+                Ambiguity::new(
+                    evidence.first,
+                    (Section::Values, &function),
+                    Some(value_use.name()),
+                    problem,
+                )
+                .or(Effect::Changes, [other.name()])
+                .of_kind(AmbiguityKind::Signature)
             }));
             signatures.insert(function, value_use);
         }

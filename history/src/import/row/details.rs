@@ -1,21 +1,21 @@
 //! The cells that are left once a row has been read as a plain operation: conditions, versions and results. The mapping
 //! makes them *details* of the operation, which the specification `versioned-kv` checks. Otherwise they are recorded as
-//! [ignored](crate::import::ignored).
+//! [ignored](crate::import::unused).
 
-use super::other_meanings::as_found;
+use super::value_meanings::as_found;
 use super::{ParsedRow, RowParser};
 use crate::event::Ending;
 use crate::import::edn::Edn;
 use crate::import::edn::Position;
 use crate::import::fields::{FieldId, FieldScope, RowCells, is_go_zero_value};
 use crate::import::functions::Function;
-use crate::import::ignored::RowContext;
 use crate::import::mapping::Section;
 use crate::import::outcome::{
     OutcomeMeaning, OutcomeSignal, SignalSource, indicates_no_error, is_mismatch, is_not_found, is_one_of,
     known_word_meaning,
 };
 use crate::import::reading::{Row, ValueUse, Who, is_write};
+use crate::import::unused::RowContext;
 use crate::import::vocabulary::FieldRole;
 
 /// The names of the fields in which a delete reports whether there was a value.
@@ -31,8 +31,9 @@ impl RowParser<'_> {
         let is_unset = *expected == Edn::Text(String::new())
             || self.fields[field].scope == FieldScope::Input && is_go_zero_value(expected);
         if matches!(function.usual, "put" | "write" | "delete") && !is_unset && !self.options.is_for_model {
-            self.ignored.record_condition(at, field, expected);
-            self.other_meanings.has_conditions = true;
+            self.unused
+                .record_condition(at, field, expected, cells.get(FieldRole::Value));
+            self.value_meanings.has_conditions = true;
             function.usual = "cas";
         }
     }
@@ -40,7 +41,7 @@ impl RowParser<'_> {
     /// Makes a put that expects null a compare-and-set, if the mapping says that this requires a missing key.
     fn apply_null_condition(&mut self, at: Position, function: &mut Function, cells: &mut RowCells) {
         let Some(field) = cells.null_condition else {
-            self.other_meanings.omits_conditions = true;
+            self.value_meanings.omits_conditions = true;
             return;
         };
         if !matches!(function.usual, "put" | "write") || self.options.is_for_model {
@@ -52,7 +53,7 @@ impl RowParser<'_> {
                 function.usual = "cas";
             }
             Some(_) => {}
-            None => self.other_meanings.record_null_condition(at, field),
+            None => _ = self.value_meanings.null_condition.get_or_insert((at, field)),
         }
     }
 
@@ -66,7 +67,7 @@ impl RowParser<'_> {
 
         let stated = self.options.mapping.value_use(&function.name);
         if stated != Some(ValueUse::Total) && !is_number(FieldRole::Input) {
-            let first = &mut self.other_meanings.increment;
+            let first = &mut self.value_meanings.increment;
             *first = first.or(stated.is_none().then_some(at));
         } else if let (Some(field), Some(total)) = (cells.field(FieldRole::Value), cells.take(FieldRole::Value)) {
             cells.set(FieldRole::Output, field, total);
@@ -108,13 +109,8 @@ impl RowParser<'_> {
         }
 
         let flags = cells.signals.iter().map(|signal| (signal.field, &signal.word));
-        let others = cells
-            .unknown
-            .iter()
-            .chain(&cells.remarks)
-            .map(|(id, value)| (*id, value));
         let named = flags
-            .chain(others)
+            .chain(cells.unused())
             .filter(|(id, _)| is_one_of(FOUND, &self.fields[*id].normalized));
         let outputs = [FieldRole::Output, FieldRole::Result].map(|role| cells.field(role).zip(cells.get(role)));
         let mut all = named.chain(outputs.into_iter().flatten());
@@ -130,14 +126,15 @@ impl RowParser<'_> {
             return;
         }
         let is_rejected = |row: &Row| row.ending == Some(Ending::Fail) && is_rejection(row.error.as_deref());
-        self.ignored.has_rejections |= parsed.rows.iter().any(|(row, _)| is_rejected(row));
+        self.unused.has_rejections |= parsed.rows.iter().any(|(row, _)| is_rejected(row));
+        self.record_outcome_candidates(parsed, function, cells);
         self.take_versions(parsed, function, cells);
         self.take_result(parsed, function, cells);
 
         let first = &parsed.rows[0].0;
         let last = &parsed.rows[parsed.rows.len() - 1].0;
         for (row, _) in &parsed.rows {
-            self.other_meanings.record_value(row, function);
+            self.value_meanings.record_value(row, function, cells.output);
         }
         let unused = [
             FieldRole::Output,
@@ -152,11 +149,6 @@ impl RowParser<'_> {
         let unused = unused.filter(|(_, value)| {
             !is_go_zero_value(value) && !indicates_no_error(value) && **value != first.value && **value != last.value
         });
-        let others = cells
-            .unknown
-            .iter()
-            .chain(&cells.remarks)
-            .map(|(id, value)| (*id, value));
         let flags = cells
             .signals
             .iter()
@@ -164,18 +156,47 @@ impl RowParser<'_> {
         let flags = flags.map(|signal| (signal.field, &signal.word));
         let flags = flags.chain(cells.flags.iter().map(|(id, value)| (*id, value)));
         let flags = flags.filter(|(id, _)| !self.fields[*id].is_known_flag() && !self.fields[*id].is_stated);
-        let ignored = unused.chain(others).chain(flags);
+        let ignored = unused.chain(cells.unused()).chain(flags);
         let context = RowContext {
             row: first,
-            usual: function.usual,
+            function,
             read: (last.ending == Some(Ending::Ok) && !is_write(function.usual)).then_some(&last.value),
         };
         // Without a stated use for them, a function's results are ignored on request.
         let has_stated_use = self.options.mapping.get(Section::Values, &function.name).is_some();
         let is_stated =
             |id: FieldId| self.fields[id].is_ignored_on_request() || has_stated_use && self.fields[id].has_results();
-        self.ignored
-            .record_row(&context, ignored.filter(|(id, _)| !is_stated(*id)));
+        let ignored: Vec<_> = ignored.filter(|(id, _)| !is_stated(*id)).collect();
+        self.unused.record_row(&context, &ignored);
+    }
+
+    /// Records the cells of a completion that have not decided its outcome, but could.
+    fn record_outcome_candidates(&mut self, parsed: &ParsedRow, function: &Function, cells: &RowCells) {
+        let end = &parsed.rows[parsed.rows.len() - 1].0;
+        let results = [FieldRole::Output, FieldRole::Result].map(|role| cells.cell(role));
+        let results = results
+            .into_iter()
+            .flatten()
+            .filter(|(_, result)| is_write(function.usual) && **result != end.value);
+        let flags = cells.flags.iter().map(|(id, value)| (*id, value));
+        let flags = flags.filter(|(id, _)| !self.fields[*id].is_known_flag());
+        let is_open = |(id, value): &(FieldId, &Edn)| {
+            let field = &self.fields[*id];
+            !field.is_stated
+                && !field.is_request_id()
+                && field.scope != FieldScope::Input
+                && matches!(
+                    field.role,
+                    None | Some(FieldRole::Ignore | FieldRole::Type | FieldRole::Output | FieldRole::Result)
+                )
+                && self
+                    .options
+                    .mapping
+                    .outcome_in_field(&function.name, &field.path, value)
+                    .is_none()
+        };
+        let candidates = results.chain(flags).chain(cells.unused()).filter(is_open);
+        self.unused.outcomes.record(end, function, candidates);
     }
 
     /// Keeps the words of a column such as `state` that mean nothing here, so that they are not lost with the signals.
@@ -244,7 +265,7 @@ impl RowParser<'_> {
         cells: &mut RowCells,
     ) -> Option<(Option<FieldId>, bool)> {
         if let Some((field, found)) = cells.found.take() {
-            self.other_meanings.has_absent_deletes |= field.is_none();
+            self.value_meanings.has_absent_deletes |= field.is_none();
             return Some((field, found));
         }
         match stated {
@@ -252,9 +273,9 @@ impl RowParser<'_> {
             Some(ValueUse::Count) => Some((None, as_found(&end.value)?)),
             Some(_) => None,
             None => {
-                self.other_meanings.plain_delete.get_or_insert(end.at);
+                self.value_meanings.plain_delete.get_or_insert(end.at);
                 if !matches!(end.value, Edn::Nil | Edn::List(_)) && !is_absent(&end.value) {
-                    self.other_meanings.record_delete_value(end.at, &end.value);
+                    self.value_meanings.record_delete_value(end.at, &end.value);
                 }
                 None
             }
@@ -294,7 +315,7 @@ impl RowParser<'_> {
             Some(_) => {}
             None => {
                 let is_nested = field.is_some_and(|id| self.fields[id].scope != FieldScope::Row);
-                self.ignored
+                self.unused
                     .record_result(end, function.usual, (field, &result), is_nested);
             }
         }

@@ -4,15 +4,13 @@ use crate::import::edn::Position;
 use std::collections::BTreeMap;
 
 use super::RowParser;
+use crate::import::ambiguity::{Ambiguity, AmbiguityKind, Effect};
 use crate::import::clock::{RecordedTime, TimeNotation, date_unit_ns, parse_duration};
 use crate::import::edn::Edn;
 use crate::import::fields::{FieldId, RowCells};
-use crate::import::ignored::field_trial;
-use crate::import::interpretation::Ambiguity;
 use crate::import::mapping::{Mapping, Section};
 use crate::import::outcome::{OutcomeMeaning, SignalSource, known_word_meaning};
 use crate::import::reading::{RowError, Who, abbreviate, row_error};
-use crate::import::trial::{Trial, TrialKind};
 use crate::import::vocabulary::FieldRole;
 
 const SECOND_NS: i64 = 1_000_000_000;
@@ -128,35 +126,28 @@ impl RowParser<'_> {
     pub(super) fn duration_correction(&self) -> Option<Mapping> {
         let (_, field) = self.durations.first.filter(|_| self.durations.is_plain_time)?;
         let [as_start, as_end] = self.durations.overlaps;
-        let mut mapping = Mapping::default();
-        mapping.insert(Section::Fields, &self.fields[field].path, FieldRole::End.name());
-        (10 * as_end < as_start).then_some(mapping)
+        (10 * as_end < as_start).then(|| Mapping::of(Section::Fields, &self.fields[field].path, FieldRole::End.name()))
     }
 
     /// Returns the question whether the time is the start or the end, unless the clients' operations answer it.
     pub(super) fn duration_ambiguity(&self) -> Option<Ambiguity> {
         let (at, field) = self.durations.first.filter(|_| self.durations.is_plain_time)?;
         let [as_start, as_end] = self.durations.overlaps;
-        let name = self.fields[field].path.clone();
-        (10 * as_start >= as_end).then(|| Ambiguity {
-            at,
-            section: Section::Fields,
-            problem: format!("{name:?} may be the start or the end of the operation"),
-            name,
-            guess: Some(FieldRole::Start.name()),
-            alternatives: vec![FieldRole::End.name()],
-        })
+        let name = &self.fields[field].path;
+        let problem = format!("{name:?} may be the start or the end of the operation");
+        let ambiguity = Ambiguity::new(at, (Section::Fields, name), Some(FieldRole::Start.name()), problem);
+        (10 * as_start >= as_end).then(|| ambiguity.or(Effect::Changes, [FieldRole::End.name()]))
     }
 
     /// Returns the reading in which durations are seconds, if their average is otherwise below one tick of the clock.
-    pub(super) fn duration_trial(&self) -> Option<Trial> {
+    pub(super) fn duration_unit_ambiguity(&self) -> Option<Ambiguity> {
         let (at, _) = self.durations.first?;
         let (id, _) = self.durations.unitless.filter(|(_, excess)| *excess < 0.0)?;
-        let field = &self.fields[id];
-        let mut trial = field_trial(TrialKind::Excuse, (field, at), &[FieldRole::DurationSeconds], "");
-        trial.question.guess = Some(FieldRole::Duration.name());
-        trial.question.problem = format!("{:?} may be in seconds, or in the unit of the times", field.path);
-        Some(trial)
+        let name = &self.fields[id].path;
+        let problem = format!("{name:?} may be in seconds, or in the unit of the times");
+        let ambiguity = Ambiguity::new(at, (Section::Fields, name), Some(FieldRole::Duration.name()), problem);
+        let ambiguity = ambiguity.or(Effect::Splits, [FieldRole::DurationSeconds.name()]);
+        Some(ambiguity.of_kind(AmbiguityKind::Usual))
     }
 
     /// Returns a note if the unit of the times or of the durations is assumed, and an error if that seems wrong.

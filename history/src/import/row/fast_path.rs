@@ -20,12 +20,14 @@ impl RowParser<'_> {
 
     /// Returns the case of the last row's outcome, if more rows like it would add only to counts.
     pub(crate) fn repeatable_case(&self) -> Option<usize> {
-        self.outcomes.last_case()
+        // The reads of an object that grows may be lists.
+        self.outcomes.last_case().filter(|_| !self.value_meanings.has_additions)
     }
 
     /// Records another row of this case. Returns `None` if the row needs the general parser after all.
-    pub(crate) fn repeat_case(&mut self, case: usize) -> Option<()> {
+    pub(crate) fn repeat_case(&mut self, case: usize, client: u32) -> Option<()> {
         self.outcomes.repeat_case(case)?;
+        self.value_meanings.has_other_clients |= client != 0;
         self.operations += 1;
         Some(())
     }

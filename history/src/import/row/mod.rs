@@ -7,33 +7,37 @@
 mod details;
 mod durations;
 mod fast_path;
-mod other_meanings;
 mod outcome_fields;
 mod requests;
 mod summary;
+mod value_meanings;
+mod values;
 
 use self::durations::Durations;
-use self::other_meanings::OtherMeanings;
 use self::requests::{OpenRequest, OpenRequests, rename_porcupine_event};
+use self::value_meanings::ValueMeanings;
+use super::ambiguity::Ambiguity;
 use super::clock::{RecordedTime, TimeNotation};
 use super::edn::{Edn, Position};
-use super::fields::{FieldId, FieldScope, FieldTable, RowCells, is_go_zero_value};
+use super::fields::{FieldId, FieldScope, FieldTable, RowCells};
 use super::functions::{Function, FunctionTable, is_builtin_function};
-use super::ignored::IgnoredData;
-use super::interpretation::Ambiguity;
 use super::mapping::{ReadOptions, Section};
 use super::outcome::{OutcomeMeaning, OutcomeSignal, OutcomeTable, SignalSource, known_word_meaning};
 use super::reading::{
     Row, RowError, Who, abbreviate, has_key, is_transaction, is_write, mapping_entry_name, needs_input, pad_read_steps,
-    row_error, strip_read_results,
+    row_error,
 };
-use super::suspect_fields::PossibleOutcomeTable;
+use super::unused::{UnusedData, hash_of};
 use super::vocabulary::{FieldRole, normalize_name};
 use crate::event::Ending;
 use crate::operation::SESSION_FIELD;
 
-/// Number of facts that the row of an operation has at least, among the function, the client, and a start or an end.
+/// Number of facts that the row of an operation has at least, among the function, the client, a start or an end, and the key.
 const FACTS_MIN: usize = 2;
+
+/// The remedy for a field that some rows lack.
+const OMITTED_ZERO: &str =
+    "if your recorder omits zeros, add the name of the field to the table [omitted], as \"zero\"";
 
 /// The words with which a spreadsheet's summary row begins.
 const SUMMARIES: [&str; 7] = ["total", "subtotal", "grandtotal", "sum", "average", "mean", "count"];
@@ -54,6 +58,8 @@ pub(super) struct ParsedRow {
     pub session: Option<u32>,
     /// See [`RowCells::request_id`].
     pub request_id: Option<u64>,
+    /// A hash of the ID of the transaction that it is a step of.
+    pub transaction_id: Option<u64>,
     /// For each of the first two rows, further fields of its input or its output.
     pub details: [Vec<(&'static str, Edn)>; 2],
 }
@@ -64,7 +70,6 @@ pub(super) struct RowParser<'a> {
     pub options: &'a ReadOptions,
     /// The index of the current file, if several are merged.
     file: usize,
-    suspects: PossibleOutcomeTable,
     fields: FieldTable,
     functions: FunctionTable,
     outcomes: OutcomeTable,
@@ -84,8 +89,8 @@ pub(super) struct RowParser<'a> {
     first_part: Option<Position>,
     first_whole: Option<Position>,
     pairs: KeyValuePairStats,
-    ignored: IgnoredData,
-    other_meanings: OtherMeanings,
+    unused: UnusedData,
+    value_meanings: ValueMeanings,
     durations: Durations,
     requests: OpenRequests,
     /// True if the mapping asks for versions or results to be checked.
@@ -110,7 +115,6 @@ impl<'a> RowParser<'a> {
         Self {
             options,
             file: 0,
-            suspects: PossibleOutcomeTable::default(),
             fields: FieldTable::default(),
             functions: FunctionTable::default(),
             outcomes: OutcomeTable::default(),
@@ -124,8 +128,8 @@ impl<'a> RowParser<'a> {
             first_part: None,
             first_whole: None,
             pairs: KeyValuePairStats::default(),
-            ignored: IgnoredData::default(),
-            other_meanings: OtherMeanings::default(),
+            unused: UnusedData::default(),
+            value_meanings: ValueMeanings::default(),
             durations: Durations::default(),
             requests: OpenRequests::default(),
             has_details: options.mapping.has_details() && !options.is_for_model,
@@ -179,6 +183,9 @@ impl<'a> RowParser<'a> {
             return self.skip_row(at, &cells);
         }
         self.operations += 1;
+        // Times order whole operations, so their index may as well name an object.
+        let index = cells.cell(FieldRole::Index).filter(|_| is_whole);
+        cells.remarks.extend(index.map(|(id, index)| (id, index.clone())));
         // Jepsen's rows all have their function, and most of them do not come here.
         let is_tracked = !is_whole
             && cells
@@ -196,6 +203,14 @@ impl<'a> RowParser<'a> {
         let Some(mut function) = function else {
             return Ok(ParsedRow::default());
         };
+        // The completion of a change need not repeat its arguments.
+        let omits_arguments = is_completion && is_write(function.usual);
+        let had_value = cells.get(FieldRole::Value).is_some();
+        self.fields
+            .add_omitted_cells(at, &mut cells, (&function.name, &self.options.mapping))?;
+        if omits_arguments && !had_value {
+            cells.take(FieldRole::Value);
+        }
         match request {
             Some(request) if request.function.name == function.name => {
                 self.continue_request(request, &mut function, &mut cells)
@@ -224,8 +239,11 @@ impl<'a> RowParser<'a> {
         };
         let mut parsed = match (cells.start.filter(|_| is_whole), row_type) {
             (Some(start), _) => self.parse_operation_row(row, &function, start, &mut cells)?,
-            (None, _) if cells.end.is_some() && (row_type.is_none() || self.first_whole.is_some()) => {
-                return self.reject_row(at, &cells, "the operation has no start time");
+            (None, _)
+                if cells.end.is_some()
+                    && let Some(what) = self.missing_start(&cells, row_type) =>
+            {
+                return self.reject_row(at, &cells, &what);
             }
             (None, Some(row_type)) => {
                 self.parse_event_row(&mut row, &function, row_type, &mut cells)?;
@@ -254,12 +272,20 @@ impl<'a> RowParser<'a> {
             }
         };
         self.record_row(at, &parsed, &cells)?;
-        if let Some((last, _)) = parsed.rows.last().filter(|(row, _)| row.who != Who::Nemesis) {
-            self.suspects
-                .record_completion(last, function.usual, &cells, &self.fields);
-        }
+        parsed.transaction_id = cells.get(FieldRole::Transaction).map(hash_of);
         self.take_details(&mut parsed, &function, &mut cells);
         Ok(parsed)
+    }
+
+    /// Returns the error for a row that has an end and no start, unless it is a completion.
+    fn missing_start(&self, cells: &RowCells, row_type: Option<OutcomeMeaning>) -> Option<String> {
+        let mut unknown = cells.unknown.iter();
+        if let Some((id, value)) = unknown.find(|(id, _)| self.fields[*id].role == Some(FieldRole::Start)) {
+            let name = &self.fields[*id].path;
+            return Some(format!("expected a time as {name:?}, found {}", abbreviate(value)));
+        }
+        (row_type.is_none() || self.first_whole.is_some())
+            .then(|| format!("the operation has no start time; {OMITTED_ZERO}"))
     }
 
     /// Returns whether the row is an invocation or a completion, if a word in it says so.
@@ -288,7 +314,14 @@ impl<'a> RowParser<'a> {
         row_type: Option<OutcomeMeaning>,
         is_whole: bool,
     ) -> bool {
-        let has_ends = row_type.is_some() || is_whole;
+        let is_return = |signal: &OutcomeSignal| known_word_meaning(&signal.word) == Some(OutcomeMeaning::Return);
+        if cells.signals.iter().any(is_return)
+            && cells.get(FieldRole::Function).is_none()
+            && self.requests.is_waiting(who)
+        {
+            return true;
+        }
+        let has_ends = row_type.is_some() || is_whole || cells.end.is_some();
         if cells.get(FieldRole::Function).is_none() {
             // The type may be the function: {"client": 1, "type": "read", "start": 5, "end": 6}.
             let is_function = |signal: &OutcomeSignal| {
@@ -321,14 +354,17 @@ impl<'a> RowParser<'a> {
         {
             return false;
         }
-        let facts = [has_function, cells.get(FieldRole::Client).is_some(), has_ends];
+        // A recorder may omit a client, a time and a function that are 0.
+        let is_request = is_whole || cells.get(FieldRole::Function).is_some_and(is_builtin_function);
+        let has_key = is_request && cells.get(FieldRole::Key).is_some();
+        let facts = [has_function, cells.get(FieldRole::Client).is_some(), has_ends, has_key];
         let has_content =
             *who == Who::Nemesis || has_function || value.is_some() || row_type != Some(OutcomeMeaning::Info);
         has_content && facts.into_iter().filter(|is| *is).count() >= FACTS_MIN
     }
 
     fn skip_row(&mut self, at: Position, cells: &RowCells) -> Result<ParsedRow, RowError> {
-        if let Some(list) = cells.list {
+        if let Some((_, list)) = cells.list {
             let name = &self.fields[list].path;
             return row_error(
                 at,
@@ -351,7 +387,7 @@ impl<'a> RowParser<'a> {
             None if cells.get(FieldRole::Value).is_some_and(is_transaction) => Edn::Keyword("txn".to_owned()),
             // The nemesis may report something without acting.
             None if *who == Who::Nemesis => Edn::Keyword("nothing".to_owned()),
-            None => return self.reject_row(at, cells, "the operation has no function"),
+            None => return self.reject_row(at, cells, &format!("the operation has no function; {OMITTED_ZERO}")),
         };
         let is_input = |id: FieldId| self.fields[id].scope == FieldScope::Input;
         let is_key_value = cells.field(FieldRole::Key).is_some_and(is_input)
@@ -392,11 +428,12 @@ impl<'a> RowParser<'a> {
             None => (self.take_input(row, function, cells)?, needs_input(function.usual)),
             Some(_) if meaning == OutcomeMeaning::Absent && !is_write => (None, false),
             Some(_) if self.options.is_for_model => (
-                self.take_model_output(function, cells).or_else(|| take_output(cells)),
+                self.take_model_output(function, cells)
+                    .or_else(|| self.take_output(row, function, cells)),
                 false,
             ),
             Some(_) if is_write => (self.take_input(row, function, cells)?, false),
-            Some(ending) => (take_output(cells), ending == Ending::Ok),
+            Some(ending) => (self.take_output(row, function, cells), ending == Ending::Ok),
         };
         if is_needed && value.is_none() {
             self.record_missing_value_ambiguity(row, cells);
@@ -460,190 +497,6 @@ impl<'a> RowParser<'a> {
         })
     }
 
-    /// Sets the values of a whole operation. Returns true if it has only one, and it is up to a model whether that is
-    /// the input or the output.
-    fn set_values(
-        &mut self,
-        begin: &mut Row,
-        end: &mut Row,
-        (function, meaning): (&Function, OutcomeMeaning),
-        cells: &mut RowCells,
-    ) -> Result<bool, RowError> {
-        if cells.is_log {
-            (begin.value, end.value) = self.take_log_request_and_response(end, function, cells);
-            return Ok(false);
-        }
-
-        let is_write = is_write(function.usual);
-        let is_for_model = self.options.is_for_model;
-        let recorded = is_for_model.then(|| self.take_model_output(function, cells)).flatten();
-        let has_one_value = is_for_model && recorded.is_none() && cells.get(FieldRole::Input).is_none();
-        let returned = match recorded {
-            _ if has_one_value => cells.get(FieldRole::Value).cloned(),
-            None if !is_write => take_output(cells),
-            recorded => recorded,
-        };
-        let is_missing = !is_write && returned.is_none() && meaning == OutcomeMeaning::Ok && !is_for_model;
-        end.value = pad_read_steps(
-            returned
-                .filter(|_| meaning != OutcomeMeaning::Absent)
-                .unwrap_or(Edn::Nil),
-        );
-        if is_transaction(&end.value) {
-            begin.value = strip_read_results(&end.value);
-            return Ok(false);
-        }
-        self.separate_total(begin.at, function, cells);
-        let input = self.take_input(begin, function, cells)?;
-        let is_pair = matches!(&input, Some(Edn::List(pair)) if pair.len() == 2);
-        if is_missing
-            || input.is_none() && needs_input(function.usual)
-            || function.usual == "cas" && !is_pair && !is_for_model
-        {
-            self.record_missing_value_ambiguity(begin, cells);
-        }
-        begin.value = input.unwrap_or(Edn::Nil);
-        if is_write && !is_for_model {
-            end.value = begin.value.clone();
-        }
-        Ok(has_one_value)
-    }
-
-    /// Takes the request and the response of an operation on a log, with the fields of Tribunal's own histories.
-    fn take_log_request_and_response(&mut self, row: &Row, function: &Function, cells: &mut RowCells) -> (Edn, Edn) {
-        let has_value_field = [FieldRole::Value, FieldRole::Output, FieldRole::Result]
-            .into_iter()
-            .any(|role| cells.get(role).is_some());
-        let mut take = |roles: &[FieldRole]| {
-            let mut values = roles.iter().filter_map(|role| cells.take(*role));
-            values.find(|value| *value != Edn::Nil).unwrap_or(Edn::Nil)
-        };
-        let field = |name: &str, value| Edn::Map(vec![(Edn::Text(name.to_owned()), value)]);
-
-        let (values, is_complete) = match function.name.as_str() {
-            "send" => {
-                let message = take(&[FieldRole::Input, FieldRole::Value]);
-                let offset = take(&[FieldRole::Offset, FieldRole::Output, FieldRole::Result]);
-                let is_complete = offset != Edn::Nil;
-                ((field("message", message), field("offset", offset)), is_complete)
-            }
-            "poll" | "consume" => {
-                let offset = take(&[FieldRole::Offset, FieldRole::Input]);
-                let (from, messages) = match take(&[FieldRole::Output, FieldRole::Value, FieldRole::Result]) {
-                    messages @ (Edn::Nil | Edn::List(_) | Edn::Map(_)) => (offset, messages),
-                    Edn::Text(text) if text.is_empty() => (offset, Edn::Nil),
-                    // Next to a single message, the offset is that of the message.
-                    message => (Edn::Nil, Edn::List(vec![Edn::List(vec![offset, message])])),
-                };
-                let is_complete = messages != Edn::Nil
-                    || has_value_field
-                        && !cells
-                            .unknown
-                            .iter()
-                            .any(|(_, value)| matches!(value, Edn::List(_) | Edn::Map(_)));
-                ((field("offsets", from), field("messages", messages)), is_complete)
-            }
-            _ => {
-                let offsets = field(
-                    "offsets",
-                    take(&[FieldRole::Offset, FieldRole::Value, FieldRole::Output]),
-                );
-                ((offsets.clone(), offsets), true)
-            }
-        };
-
-        if !is_complete && row.ending == Some(Ending::Ok) {
-            self.record_missing_value_ambiguity(row, cells);
-        }
-        values
-    }
-
-    /// Takes the value that the operation sent to the store; `None` if no field has it.
-    fn take_input(&mut self, row: &Row, function: &Function, cells: &mut RowCells) -> Result<Option<Edn>, RowError> {
-        let is_nested = cells
-            .field(FieldRole::Input)
-            .is_some_and(|id| self.fields[id].scope == FieldScope::Input);
-        // Go writes every field of a struct, including those that a function does not use.
-        let is_unused = |input: &Edn| {
-            let is_unset = !self.options.is_for_model || *input == Edn::Text(String::new());
-            *input == Edn::Nil || is_nested && !is_write(function.usual) && is_unset
-        };
-        let input = cells.take(FieldRole::Input).filter(|input| !is_unused(input));
-        if let ("read" | "get", Some(input), None) = (function.usual, &input, &row.key)
-            && !is_transaction(input)
-            && !self.options.is_for_model
-        {
-            let what = format!(
-                "the read has the argument {}: if that names the object, put it in a \"key\" field",
-                abbreviate(input)
-            );
-            return self.reject_row(row.at, cells, &what);
-        }
-        let value = input.or_else(|| cells.take(FieldRole::Value));
-        let value = take_arguments(function, value, cells);
-        let value = value.or_else(|| self.take_unknown_fields(cells, FieldScope::Input));
-        if function.usual != "cas" {
-            return Ok(self.with_default_amount(value, (row, function), cells));
-        }
-        // A compare-and-set that expects nothing creates its key.
-        let is_single = value
-            .as_ref()
-            .is_some_and(|value| !matches!(value, Edn::Nil | Edn::List(_)));
-        let expected = cells
-            .take(FieldRole::Expected)
-            .or((cells.null_condition.is_some() && is_single).then_some(Edn::Nil));
-        Ok(match expected {
-            Some(expected) => Some(Edn::List(vec![expected, value.unwrap_or(Edn::Nil)])),
-            None => value,
-        })
-    }
-
-    /// Takes the output for a model, if the row has a field for it.
-    fn take_model_output(&mut self, function: &Function, cells: &mut RowCells) -> Option<Edn> {
-        let outputs = [FieldRole::Output, FieldRole::Result].map(|role| cells.take(role));
-        let output = outputs.into_iter().flatten().min_by_key(|output| *output == Edn::Nil);
-        match output.or_else(|| self.take_unknown_fields(cells, FieldScope::Output)) {
-            // The value of a read is its output, even next to an empty column.
-            Some(Edn::Nil) if matches!(function.usual, "read" | "get" | "dequeue") => None,
-            output => output,
-        }
-    }
-
-    /// For a model, takes the unknown fields of a nested input or output as one map.
-    fn take_unknown_fields(&mut self, cells: &mut RowCells, scope: FieldScope) -> Option<Edn> {
-        if !self.options.is_for_model {
-            return None;
-        }
-        let gathered = cells.unknown.extract_if(.., |(id, _)| self.fields[*id].scope == scope);
-        let name = |id: FieldId| Edn::Text(self.fields[id].path.rsplit('.').next().unwrap_or_default().to_owned());
-        let pairs: Vec<(Edn, Edn)> = gathered.map(|(id, value)| (name(id), value)).collect();
-        (!pairs.is_empty()).then_some(Edn::Map(pairs))
-    }
-
-    /// Asks for the role of the unknown fields in a row that lacks a value.
-    fn record_missing_value_ambiguity(&mut self, row: &Row, cells: &RowCells) {
-        let other_role = if cells.is_log {
-            FieldRole::Offset
-        } else {
-            FieldRole::Expected
-        };
-        for (id, _) in cells.unknown.iter().filter(|_| row.who != Who::Nemesis) {
-            let name = &self.fields[*id].path;
-            if self.questions.iter().all(|question| question.name != *name) {
-                self.questions.push(Ambiguity {
-                    at: row.at,
-                    section: Section::Fields,
-                    name: name.clone(),
-                    guess: None,
-                    alternatives: [FieldRole::Value, other_role, FieldRole::Ignore]
-                        .map(FieldRole::name)
-                        .to_vec(),
-                    problem: format!("the operation has no value, but has the unknown field {name:?}"),
-                });
-            }
-        }
-    }
-
     /// Returns an error for a row. Unless the file is Jepsen's, the error shows how its fields were read.
     fn reject_row<T>(&mut self, at: Position, cells: &RowCells, what: &str) -> Result<T, RowError> {
         for (id, value) in &cells.unknown {
@@ -671,7 +524,7 @@ impl<'a> RowParser<'a> {
                 at,
                 format!(
                     "only one of this row and line {line} is a complete operation with a start time: give every \
-                     row a start and an end time, or remove the row"
+                     row a start and an end time, or remove the row; {OMITTED_ZERO}"
                 ),
             );
         }
@@ -728,41 +581,9 @@ fn row_fields(at: Position, row: Edn) -> Result<Vec<(Edn, Edn)>, RowError> {
     }
 }
 
-/// Returns `value`, or else the numbered arguments that the function has. If more are set, all become unknown fields.
-fn take_arguments(function: &Function, value: Option<Edn>, cells: &mut RowCells) -> Option<Edn> {
-    let count = match function.usual {
-        _ if value.is_some() => 0,
-        "cas" => 2,
-        usual => usize::from(needs_input(usual)),
-    };
-    let mut arguments = std::mem::take(&mut cells.arguments);
-    if arguments.len() < count || !arguments[count..].iter().all(|(_, rest)| is_go_zero_value(rest)) {
-        cells.unknown.append(&mut arguments);
-        return value;
-    }
-    let mut values: Vec<Edn> = arguments.drain(..count).map(|(_, value)| value).collect();
-    match count {
-        0 => value,
-        1 => values.pop(),
-        _ => Some(Edn::List(values)),
-    }
-}
-
 /// Returns the meaning of a known word, if it is an outcome.
 fn outcome_word(word: &Edn) -> Option<OutcomeMeaning> {
     known_word_meaning(word).filter(|meaning| !matches!(meaning, OutcomeMeaning::Invoke | OutcomeMeaning::Return))
-}
-
-/// Takes the value that a read returned; `None` if no field has it.
-fn take_output(cells: &mut RowCells) -> Option<Edn> {
-    let value = cells.take(FieldRole::Value);
-    if value.as_ref().is_some_and(|value| *value != Edn::Nil) {
-        return value;
-    }
-    cells
-        .take(FieldRole::Output)
-        .or_else(|| cells.take(FieldRole::Result))
-        .or(value)
 }
 
 fn as_integer(value: &Edn) -> Option<i64> {

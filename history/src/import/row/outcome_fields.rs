@@ -38,6 +38,7 @@ impl RowParser<'_> {
             None => {
                 self.take_result_as_outcome(row.at, function, cells);
                 self.add_outcome_in_output(function, cells);
+                self.add_stated_outcomes(function, cells);
                 let outputs = [FieldRole::Value, FieldRole::Output, FieldRole::Result];
                 let has_empty_output = outputs
                     .into_iter()
@@ -91,7 +92,9 @@ impl RowParser<'_> {
                 .filter_map(|role| cells.get(role))
         };
         let has_column = values().next().is_some();
-        let has_own_value = values().any(|value| *value != Edn::Nil && !is_transaction(value) && value != result);
+        // Next to a result that is no status, a zero is the value of a field that was never set.
+        let is_set = |value: &Edn| *value != Edn::Nil && (!is_go_zero_value(value) || is_status_word(result));
+        let has_own_value = values().any(|value| is_set(value) && !is_transaction(value) && value != result);
         if *result != Edn::Nil && !is_write && has_own_value && !self.options.is_for_model {
             self.result_as_outcome.get_or_insert(at);
         }
@@ -134,12 +137,32 @@ impl RowParser<'_> {
         }
     }
 
+    /// Adds a signal for each cell whose field and value the mapping names as an outcome, whatever its role is.
+    fn add_stated_outcomes(&self, function: &Function, cells: &mut RowCells) {
+        let mapping = &self.options.mapping;
+        let values = [FieldRole::Value, FieldRole::Output, FieldRole::Result].map(|role| cells.cell(role));
+        let stated = values.into_iter().flatten().chain(cells.unused()).filter(|(id, word)| {
+            mapping
+                .outcome_in_field(&function.name, &self.fields[*id].path, word)
+                .is_some()
+                && cells.signals.iter().all(|signal| signal.field != *id)
+        });
+        let signals: Vec<_> = stated
+            .map(|(field, word)| OutcomeSignal {
+                field,
+                source: SignalSource::Error,
+                word: word.clone(),
+            })
+            .collect();
+        cells.signals.extend(signals);
+    }
+
     /// Returns true if the result of an append looks like the new or the previous value of its key.
     fn is_appended_value(&self, result: &str, cells: &RowCells) -> bool {
         let word = Edn::Text(result.to_owned());
         let sent = cells.get(FieldRole::Input).or(cells.get(FieldRole::Value));
         let is_new = matches!(sent, Some(Edn::Text(part)) if !part.is_empty() && result.ends_with(part));
-        (is_new || self.other_meanings.begins_with_appended(result)) && !is_error(&word) && !indicates_no_error(&word)
+        (is_new || self.value_meanings.begins_with_appended(result)) && !is_error(&word) && !indicates_no_error(&word)
     }
 
     /// Adds a signal if a read has a word such as `NotFound` in place of its value, or a conditional write a boolean.
@@ -149,7 +172,7 @@ impl RowParser<'_> {
             cells.field(FieldRole::Output).zip(cells.get(FieldRole::Output)),
         ) {
             _ if self.options.is_for_model => return,
-            ("read" | "get", _) => {}
+            ("read" | "get" | "dequeue", _) => {}
             ("cas" | "acquire", Some((field, word @ Edn::Bool(_)))) => {
                 let source = SignalSource::Outcome;
                 let word = word.clone();
@@ -181,4 +204,8 @@ impl RowParser<'_> {
             }
         }
     }
+}
+
+fn is_status_word(result: &Edn) -> bool {
+    !matches!(result, Edn::Int(_)) && (indicates_no_error(result) || is_error(result) || is_not_found(result))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::super::edn::Edn;
-use super::super::fields::RowCells;
+use super::super::fields::{RowCells, is_go_zero_value};
 use super::super::functions::Function;
 use super::super::outcome::OutcomeMeaning;
 use super::super::reading::{Who, is_write};
@@ -39,6 +39,12 @@ impl OpenRequests {
         clients.next().filter(|_| clients.next().is_none()).cloned()
     }
 
+    /// Returns true if the latest request of a client has no completion yet.
+    pub(crate) fn is_waiting(&self, who: &Who) -> bool {
+        let latest = self.latest.get(who);
+        latest.is_some_and(|id| self.by_id.contains_key(&(*id, who.clone())))
+    }
+
     /// Removes the request that a completion belongs to.
     pub(crate) fn end(&mut self, who: &Who, id: Option<u64>) -> Option<OpenRequest> {
         let by_id = self.by_id.remove(&(id, who.clone()));
@@ -70,6 +76,11 @@ impl RowParser<'_> {
         *function = request.function;
         if is_conditional_put {
             _ = [FieldRole::Value, FieldRole::Input, FieldRole::Expected].map(|role| cells.take(role));
+        }
+        // Go writes a zero for an argument that the completion does not repeat.
+        let is_unset = cells.get(FieldRole::Value).is_some_and(is_go_zero_value);
+        if is_unset && matches!(function.usual, "put" | "write" | "enqueue") && !self.options.is_for_model {
+            cells.take(FieldRole::Value);
         }
         let returns_values = matches!(function.usual, "append" | "add") && !self.options.is_for_model;
         let is_result = |value: &Edn| matches!(value, Edn::Bool(_)) || returns_values && *value != Edn::Nil;

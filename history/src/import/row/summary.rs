@@ -1,9 +1,10 @@
 //! Sums up how the rows of a file were read: the mapping, the open questions, and notes for the user.
 
+use super::super::ambiguity::{Ambiguity, Effect};
 use super::super::edn::Edn;
 use super::super::fields::RowCells;
-use super::super::interpretation::{Ambiguity, Interpretation};
-use super::super::mapping::Section;
+use super::super::interpretation::{Interpretation, MappingEntry};
+use super::super::mapping::{ALL_FUNCTIONS, Section};
 use super::super::reading::RowError;
 use super::super::vocabulary::FieldRole;
 use super::RowParser;
@@ -19,18 +20,27 @@ impl RowParser<'_> {
                 Some(FieldRole::Value.name()),
             ),
         };
-        Some(Ambiguity {
+        let problem = "all values are pairs, and it is unclear whether their first elements are keys";
+        let others = [FieldRole::Pair, FieldRole::Value].map(FieldRole::name).into_iter();
+        let ambiguity = Ambiguity::new(
             at,
-            section: Section::Fields,
-            name: self.fields.inferred_value_field()?.to_owned(),
+            (Section::Fields, self.fields.inferred_value_field()?),
             guess,
-            alternatives: [FieldRole::Pair, FieldRole::Value]
-                .map(FieldRole::name)
-                .into_iter()
-                .filter(|name| Some(*name) != guess)
-                .collect(),
-            problem: "all values are pairs, and it is unclear whether their first elements are keys".to_owned(),
-        })
+            problem,
+        );
+        Some(ambiguity.or(Effect::Changes, others.filter(|name| Some(*name) != guess)))
+    }
+
+    /// Returns the ambiguity of a field that is the outcome of one read, and seems to be the value of another.
+    fn result_ambiguity(&self) -> Option<Ambiguity> {
+        let ((at, field), other) = self.result_as_value.zip(self.result_as_outcome)?;
+        let name = &self.fields[field].path;
+        let problem = format!(
+            "{name:?} is ambiguous: it could be the value that this read returned, but on line {} it is the outcome",
+            other.line
+        );
+        let roles = [FieldRole::Outcome, FieldRole::Output].map(FieldRole::name);
+        Some(Ambiguity::new(at, (Section::Fields, name), None, problem).or(Effect::Changes, roles))
     }
 
     /// Returns how the rows so far were read.
@@ -41,43 +51,35 @@ impl RowParser<'_> {
                 false => self.fields.record_ignored_value(at, id, &Edn::Nil, false),
             }
         }
-        let mut ambiguities = self.questions.clone();
-        if let (Some((at, field)), Some(other)) = (self.result_as_value, self.result_as_outcome) {
-            let name = self.fields[field].path.clone();
-            ambiguities.push(Ambiguity {
-                at,
-                section: Section::Fields,
-                problem: format!(
-                    "{name:?} is ambiguous: it could be the value that this read returned, but on line {} it is the \
-                     outcome",
-                    other.line
-                ),
-                name,
-                guess: None,
-                alternatives: vec![FieldRole::Outcome.name(), FieldRole::Output.name()],
-            });
-        }
+        let stated = &self.options.mapping;
+        let mut ambiguities = self.unused.ambiguities(&self.fields, self.has_keys);
+        ambiguities.extend(self.result_ambiguity());
         ambiguities.extend(self.key_value_pair_ambiguity());
-        let is_new = |key: &Ambiguity| !self.has_keys && self.questions.iter().all(|other| other.name != key.name);
-        ambiguities.extend(self.fields.key_field_ambiguities().filter(is_new));
-        let roles = self.fields.role_ambiguities();
-        let roles: Vec<_> = roles
-            .filter(|role| ambiguities.iter().all(|other| other.name != role.name))
-            .collect();
-        ambiguities.extend(roles);
+        let keys = self.fields.key_field_ambiguities().filter(|_| !self.has_keys);
+        for question in self.questions.iter().cloned().chain(keys) {
+            if ambiguities
+                .iter()
+                .all(|other| other.guess.is_some() || other.name != question.name)
+            {
+                ambiguities.push(question);
+            }
+        }
+        ambiguities.extend(self.fields.role_ambiguities());
         ambiguities.extend(self.duration_ambiguity());
+        ambiguities.extend(self.duration_unit_ambiguity());
         ambiguities.extend(self.functions.ambiguities());
         ambiguities.extend(self.outcomes.ambiguities(&self.fields));
-        let mut trials = self.ignored.trials(&self.fields, self.has_keys);
-        trials.extend(self.outcomes.delete_trials(&self.fields));
-        trials.extend(self.duration_trial());
-        let mut unchecked = self.ignored.unchecked(&self.fields);
-        let mut correction = self.duration_correction().unwrap_or_default();
+        ambiguities.extend(self.outcomes.delete_ambiguities(&self.fields));
+
+        let (mut correction, omitted_flags) = self.outcomes.omitted_flags(&self.fields, stated);
+        ambiguities.extend(omitted_flags);
+        correction.extend(&self.duration_correction().unwrap_or_default());
+        let mut unchecked = self.unused.unchecked(&self.fields);
         // Jepsen's values mean what they say, and a model defines its own.
         if !self.fields.uses_only_jepsen_fields() && !self.options.is_for_model {
-            trials.extend(self.other_meanings.trials(&self.fields));
-            unchecked.extend(self.other_meanings.unchecked());
-            correction.extend(&self.other_meanings.placeholder_correction(&self.options.mapping));
+            ambiguities.extend(self.value_meanings.ambiguities(&self.fields, stated));
+            unchecked.extend(self.value_meanings.unchecked());
+            correction.extend(&self.value_meanings.placeholder_correction(&self.fields, stated));
         }
         unchecked.extend(self.outcomes.unknown_errors(&self.fields));
         if self.requests.has_unmatched_completions {
@@ -85,34 +87,36 @@ impl RowParser<'_> {
         }
 
         let entries = self.fields.mapping_entries().chain(self.functions.mapping_entries());
+        let omitted = stated.names(Section::Omitted).map(|name| MappingEntry {
+            section: Section::Omitted,
+            name: name.to_owned(),
+            meaning: stated.get(Section::Omitted, name).unwrap_or_default().to_owned(),
+            count: 0,
+        });
         Interpretation {
-            entries: entries.chain(self.outcomes.mapping_entries(&self.fields)).collect(),
+            entries: entries
+                .chain(self.outcomes.mapping_entries(&self.fields))
+                .chain(omitted)
+                .collect(),
             ambiguities,
             stated: self.options.mapping.clone(),
-            trials,
             unchecked,
             correction: (!correction.is_empty()).then_some(correction),
             has_details: self.has_details,
-            // Jepsen's `:type` is the outcome, whatever other fields say.
-            suspects: if self.fields.uses_only_jepsen_fields() {
-                Vec::new()
-            } else {
-                self.suspects.possible_outcome_fields(&self.fields)
-            },
             is_jepsen: self.fields.uses_only_jepsen_fields(),
             value_field: self.fields.inferred_value_field().map(str::to_owned),
             usual_names: self.functions.canonical_name_mapping(&self.options.mapping),
         }
     }
 
-    /// Returns an error if the rows so far cannot be read without a mapping.
-    pub(crate) fn reject_unresolved_ambiguities(&mut self) -> Result<(), RowError> {
-        self.build_interpretation().reject_unresolved_ambiguities()
-    }
-
     /// Returns how the file was read, and notes for the user, one sentence each.
     pub(crate) fn finish(mut self) -> Result<(Interpretation, Vec<String>), RowError> {
         self.fields.check_spelling(&self.options.mapping)?;
+        if let Some((at, element)) = self.value_meanings.split_element.take() {
+            let what =
+                format!("spaces separate the elements of this list, but {element:?} has one: write lists as JSON");
+            return Err(RowError { at, what });
+        }
         let skipped = self.skipped;
         if let Some((_, first)) = skipped.filter(|_| self.operations == 0) {
             let mut cells = RowCells::default();
@@ -149,10 +153,12 @@ impl RowParser<'_> {
         for section in Section::ALL {
             let names = mapping.names(section);
             let names: Vec<&str> = match section {
-                Section::Fields => names.filter(|name| !self.fields.has_field(name)).collect(),
+                Section::Fields | Section::Omitted => names.filter(|name| !self.fields.has_field(name)).collect(),
                 Section::Functions => names.filter(|name| !self.functions.has_function(name)).collect(),
                 Section::Outcomes => self.outcomes.unmatched_mapping_entries(mapping).collect(),
-                Section::Values => names.filter(|name| !self.functions.has_function(name)).collect(),
+                Section::Values => names
+                    .filter(|name| *name != ALL_FUNCTIONS && !self.functions.has_function(name))
+                    .collect(),
             };
             unmatched.extend(names.iter().map(|name| format!("{}.{name:?}", section.name())));
         }

@@ -20,10 +20,10 @@ use csv::{ByteRecord, ReaderBuilder};
 
 use self::padding::{ROW_BYTES_MAX, WithoutPadding};
 use self::plain_rows::PlainRows;
-use super::edn::{Edn, EdnError, Position, Reader, TOKEN_BYTES_MAX};
+use super::cell::{parse_cell, parse_padded_integer};
+use super::edn::{Edn, EdnError, Position, TOKEN_BYTES_MAX};
 use super::jepsen::RowsError;
 use super::mapping::Mapping;
-use super::outcome::is_placeholder;
 use super::reading::{RowError, Rows};
 use super::row::RowParser;
 use super::text::invalid_utf8_message;
@@ -106,20 +106,7 @@ pub(super) fn read_into(
         .has_headers(false)
         .flexible(true)
         .from_reader(WithoutPadding::new(source, divider));
-    let is_data: Vec<bool> = names
-        .iter()
-        .map(|name| holds_data(column_role(name, &options.mapping)))
-        .collect();
-    // If semicolons separate cells, a comma in a time is a decimal point.
-    let is_time = |name: &String| {
-        matches!(
-            column_role(name, &options.mapping),
-            Some(FieldRole::Time | FieldRole::Start | FieldRole::End | FieldRole::Duration)
-        )
-    };
-    let has_decimal_comma: Vec<bool> = names.iter().map(|name| divider == b';' && is_time(name)).collect();
-    let is_outcome = |name: &String| column_role(name, &options.mapping) == Some(FieldRole::Outcome);
-    let has_outcomes: Vec<bool> = names.iter().map(is_outcome).collect();
+    let roles: Vec<Option<FieldRole>> = names.iter().map(|name| column_role(name, &options.mapping)).collect();
     let mut logged: Option<(usize, Position)> = None;
     let mut plain = PlainRows::for_header(&names).filter(|_| parser.allows_plain_rows() && divider != b';');
     let mut record = ByteRecord::new();
@@ -147,8 +134,8 @@ pub(super) fn read_into(
             continue;
         }
         let is_complete = cells.len() >= names.len();
-        let is_remark = is_comment(&cells[0])
-            && !(is_complete && is_data[0] && may_be_name(&cells[0], column_role(&names[0], &options.mapping)));
+        let is_remark =
+            is_comment(&cells[0]) && !(is_complete && holds_data(roles[0]) && may_be_name(&cells[0], roles[0]));
         if (is_remark || cells.len() == 1) && cells.iter().any(|cell| cell.trim_end().contains('\n')) {
             let what = "a quote on this line is not closed, and hides the rows after it: close or remove it".to_owned();
             return Err(RowError { at, what }.into());
@@ -168,26 +155,13 @@ pub(super) fn read_into(
             );
             return Err(RowError { at, what }.into());
         }
-        let name = |name: &String| Edn::Text(name.clone());
         let columns = names
             .iter()
-            .zip(has_decimal_comma.iter().zip(&has_outcomes))
-            .zip(
-                cells
-                    .iter()
-                    .zip(&is_data)
-                    .map(|(cell, is_data)| if *is_data { cell.as_ref() } else { cell.trim() }),
-            )
+            .zip(&roles)
+            .zip(&cells)
             .filter(|((name, _), _)| !name.is_empty());
-        let row = Edn::Map(
-            columns
-                .map(|((of, (has_comma, is_outcome)), text)| match text {
-                    // As an outcome, this is Redis' response for a missing key, and not an empty cell.
-                    "nil" if *is_outcome => (name(of), Edn::Text(text.to_owned())),
-                    _ => (name(of), parse_cell(text, *has_comma)),
-                })
-                .collect(),
-        );
+        let row = columns.map(|((name, role), text)| (Edn::Text(name.clone()), read_cell(text, *role, divider)));
+        let row = Edn::Map(row.collect());
         let parsed = parser.parse(at, row)?;
         plain
             .iter_mut()
@@ -228,7 +202,7 @@ impl Header {
             }
             let text = String::from_utf8_lossy(&bytes);
             if let Some(divider) = header_separator(&text, mapping) {
-                let names = text.trim_start_matches('\u{feff}').split(char::from(divider));
+                let names = text.split(char::from(divider));
                 return Ok(Some(Self {
                     names: names.map(|name| column_name(name).to_owned()).collect(),
                     divider,
@@ -240,31 +214,19 @@ impl Header {
     }
 }
 
-/// Reads a cell. A number must be in its usual form, so that `007` is not `7`.
-fn parse_cell(text: &str, has_decimal_comma: bool) -> Edn {
-    match text {
-        "" | "nil" | "null" | "NULL" | "None" => return Edn::Nil,
-        "true" | "TRUE" | "True" => return Edn::Bool(true),
-        "false" | "FALSE" | "False" => return Edn::Bool(false),
-        _ => {}
-    }
-    if let Some(number) = text.parse().ok().filter(|number: &i64| number.to_string() == text) {
-        return Edn::Int(number);
-    }
-    if text.starts_with(['[', '{', '(']) && !is_placeholder(text) {
-        let mut bytes = text.as_bytes();
-        let at = Position::new(1, 1);
-        // In JSON a colon follows a name, in EDN it precedes it.
-        let form = match text.contains("\":") {
-            true => Reader::json(&mut bytes).next_form(),
-            false => Reader::at(&mut bytes, at).next_form(),
-        };
-        if let (Ok(Some(form)), []) = (form, bytes.trim_ascii()) {
-            return form;
+/// Reads a cell in the way that the role of its column requires.
+fn read_cell(text: &str, role: Option<FieldRole>, divider: u8) -> Edn {
+    let text = if holds_data(role) { text } else { text.trim() };
+    match role {
+        // As an outcome, this is Redis' response for a missing key, and not an empty cell.
+        Some(FieldRole::Outcome) if text == "nil" => Edn::Text(text.to_owned()),
+        // If semicolons separate cells, a comma in a time is a decimal point.
+        Some(FieldRole::Time | FieldRole::Start | FieldRole::End | FieldRole::Duration) if divider == b';' => {
+            parse_cell(&text.replace(',', "."))
         }
+        Some(FieldRole::Key | FieldRole::Time | FieldRole::Start | FieldRole::End | FieldRole::Duration) => {
+            parse_cell(text)
+        }
+        _ => parse_padded_integer(text).map_or_else(|| parse_cell(text), Edn::Int),
     }
-    if has_decimal_comma {
-        return Edn::Text(text.replace(',', "."));
-    }
-    Edn::Text(text.to_owned())
 }

@@ -7,11 +7,11 @@
 use crate::import::edn::Position;
 use csv::ByteRecord;
 
-use super::parse_cell;
+use crate::import::cell::{parse_cell, parse_padded_integer};
 use crate::import::clock::RecordedTime;
 use crate::import::edn::Edn;
 use crate::import::fields::is_go_zero_value;
-use crate::import::outcome::{is_placeholder, may_be_not_found_phrase};
+use crate::import::outcome::{may_be_not_found_phrase, may_mean_missing};
 use crate::import::reading::{Row, Rows, Who};
 use crate::import::row::{ParsedRow, RowParser};
 use crate::import::vocabulary::{FieldRole, meaning_of};
@@ -88,7 +88,7 @@ impl PlainRows {
         let kinds = content.kinds();
         let is_it = |one: &&mut Template| one.kinds == kinds && one.function == function && one.outcome == outcome;
         let template = self.templates.iter_mut().find(is_it)?;
-        parser.repeat_case(template.case)?;
+        parser.repeat_case(template.case, content.client)?;
         content.fill(at, &mut template.parsed);
         rows.extend_plain(&template.parsed);
         Some(())
@@ -150,14 +150,18 @@ impl PlainRows {
         }
         let cell = |column: usize| match parse_digits(&record[column]) {
             Some(number) => Some(Edn::Int(number)),
-            None => Some(parse_cell(str::from_utf8(&record[column]).ok()?, false)),
+            None => Some(parse_cell(str::from_utf8(&record[column]).ok()?)),
         };
         let data = |index: usize| {
             self.data[index]
                 .map_or(Some(Edn::Nil), cell)
                 .filter(|value| match value {
-                    Edn::Text(text) => index != 1 || !(may_be_not_found_phrase(text) || is_placeholder(text)),
-                    value => matches!(value, Edn::Nil | Edn::Int(_)),
+                    Edn::Nil | Edn::Int(0) => true,
+                    value if index == 1 && may_mean_missing(value) => false,
+                    Edn::Text(text) => {
+                        index == 0 || !may_be_not_found_phrase(text) && parse_padded_integer(text).is_none()
+                    }
+                    value => matches!(value, Edn::Int(_)),
                 })
         };
         let time = |(column, unit_ns)| RecordedTime::parse(&cell(column)?, unit_ns);

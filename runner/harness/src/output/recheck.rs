@@ -27,8 +27,8 @@ use crate::verdict::untested::CoverageGap;
 use crate::verdict::{caveat_property, no_operations_property, sensitivity, unseen};
 use tribunal_world_process::system::file::StatusChecks;
 
-/// Number of operations below which a history is taken for an example, which may pass without observing a value.
-pub const SHORT_HISTORY: u64 = 20;
+/// Number of operations below which a history is taken for an example, which may pass with few successful operations.
+const SHORT_HISTORY: u64 = 20;
 
 /// The source of a history.
 #[derive(Clone, Copy, Debug)]

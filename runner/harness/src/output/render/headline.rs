@@ -75,7 +75,8 @@ pub(super) fn describe_property(violated: &Assessed) -> String {
 pub fn describe_finding(finding: &Finding) -> String {
     let title = tribunal_history::phantom::title(finding);
     let model = Consistency::named(&finding.property).filter(|model| *model != Consistency::Invariant);
-    let key = finding.key.as_ref().map(|key| format!("key {key}"));
+    let key = finding.key.as_ref().filter(|key| !key.is_empty());
+    let key = key.map(|key| format!("key {key}"));
     match (model.map(Consistency::violated), finding.class) {
         (_, AnomalyClass::BrokenPromise) | (None, AnomalyClass::WrongAnswer | AnomalyClass::NotLinearizable) => {
             finding.sentence.first_sentence().to_owned()

@@ -1,43 +1,43 @@
 //! The data that no check has seen.
 //!
-//! Every cell that does not become a part of an operation ends up here, whatever its name. A field that varies is named in
-//! the verdict. If its values behave like a key, a condition, a version, a result or a duration, it also gets a [`Trial`].
-//!
-//! If one of these trials changes the verdict, `check` asks for a mapping:
-//!
-//! - A repeating `id`, or an unknown field that repeats, as a part of the key.
-//! - An unknown field of writes that has earlier values, as the expected value, even if its name is `if_match`.
-//! - A put whose expected value is null, as one that requires a missing key. If every row has the field, as in CSV, the
-//!   condition is not checked.
-//! - The `value` of an increment as its result, with the amount 1 or in another field.
-//! - Durations without a unit that are shorter than a tick of the clock, as seconds.
-//! - A delete's `value` of 0 or 1, or its success if other deletes found nothing, as whether the key had a value.
+//! Every cell that does not become a part of an operation ends up here. A field that varies is named in the verdict. It
+//! also gets an [`Ambiguity`] for each role that its values fit, whatever its name: a part of the key, a transaction, a
+//! condition, a version, an amount, a duration, an [outcome](outcomes) or a [value](values). A name can only add a role.
 
-use crate::import::edn::Position;
+mod outcomes;
+mod values;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher as _;
 
-use super::edn::Edn;
+use self::outcomes::OutcomeCandidates;
+use self::values::ValueCandidates;
+use super::ambiguity::{Ambiguity, AmbiguityKind, Effect};
+use super::edn::{Edn, Position};
 use super::fields::{Field, FieldId, FieldScope, FieldTable, is_go_zero_value};
-use super::interpretation::Ambiguity;
-use super::mapping::{Mapping, Section};
+use super::functions::Function;
+use super::mapping::Section;
 use super::outcome::{contains_any, indicates_no_error, is_one_of};
-use super::reading::{Row, ValueUse, Who, is_write};
-use super::trial::{Trial, TrialKind};
+use super::reading::{Row, ValueUse, Who, is_transaction, is_write};
 use super::vocabulary::FieldRole;
 
 /// Most values, keys or clients that are remembered for a field.
 const REMEMBERED_MAX: usize = 256;
 
 /// Most fields that are tried in one role. Each costs a check of the history.
-const CANDIDATES_MAX: usize = 4;
+const CANDIDATES_MAX: usize = 8;
 
 /// Number of equal values from which a field is taken for a constant, and not for a store that repeats itself.
 const CONSTANT_MIN: usize = 5;
 
-/// Parts of names that say where or how a request ran, and never which object it concerns.
-const CIRCUMSTANCES: &str = "region zone rack datacenter site host node server replica leader attempt retr latency \
-                             thread worker trace span color colour priority batch round phase";
+/// Parts of the names of transactions' IDs.
+const TRANSACTIONS: &str = "tx trx trans xid";
+
+/// Names that a transaction's ID may have, like other fields.
+const GROUPS: &str = "tid batch batchid group groupid unit";
+
+/// Most steps that transactions have on average, if only the values of a field suggest them.
+const STEPS_MAX: usize = 32;
 
 /// The names of versions, besides those that contain the word.
 const VERSIONS: &str = "ver rev revision modrevision modrev etag generation modifyindex ifmatch";
@@ -49,14 +49,14 @@ const CONDITIONS: [&str; 7] = ["expected", "expect", "if", "prev", "base", "old"
 pub(super) struct RowContext<'a> {
     /// The invocation, or the completion if it has a row of its own.
     pub row: &'a Row,
-    pub usual: &'static str,
+    pub function: &'a Function,
     /// The value that a read returned, if it succeeded.
     pub read: Option<&'a Edn>,
 }
 
 /// The ignored data of a file.
 #[derive(Debug, Default)]
-pub(super) struct IgnoredData {
+pub(super) struct UnusedData {
     fields: BTreeMap<FieldId, IgnoredField>,
     /// By the usual name of the function.
     results: BTreeMap<&'static str, IgnoredResults>,
@@ -66,8 +66,14 @@ pub(super) struct IgnoredData {
     written: BTreeSet<u64>,
     /// The field that made puts conditional, and whether its value was ever one that was written.
     condition: Option<(FieldId, Position, bool)>,
+    /// True if a condition differs from the value that its put writes. Otherwise it may be the expected result.
+    has_real_conditions: bool,
     /// True if a write failed because its condition did not hold.
     pub has_rejections: bool,
+    /// True if a row is a whole transaction.
+    has_transactions: bool,
+    pub outcomes: OutcomeCandidates,
+    pub values: ValueCandidates,
 }
 
 #[derive(Debug)]
@@ -80,6 +86,8 @@ struct IgnoredField {
     has_repeats: bool,
     /// The last number of each client, and true if it has increased; `None` once the field is no counter.
     counters: Option<BTreeMap<Who, (i64, bool)>>,
+    /// The first pairs of a value and a client, and the number of the rows that have them.
+    by_client: BTreeMap<(u64, Who), usize>,
     is_amount: bool,
     is_set_in_reads: bool,
     is_set_in_additions: bool,
@@ -124,7 +132,7 @@ impl Variation {
     }
 }
 
-fn hash_of(value: &Edn) -> u64 {
+pub(super) fn hash_of(value: &Edn) -> u64 {
     let state = foldhash::fast::FixedState::default();
     match value {
         Edn::Int(number) => state.hash_one(number),
@@ -133,20 +141,24 @@ fn hash_of(value: &Edn) -> u64 {
     }
 }
 
-impl IgnoredData {
+impl UnusedData {
     /// Records a client's row with its ignored cells.
-    pub(crate) fn record_row<'a>(&mut self, context: &RowContext<'_>, cells: impl Iterator<Item = (FieldId, &'a Edn)>) {
-        let row = context.row;
+    pub(crate) fn record_row(&mut self, context: &RowContext<'_>, cells: &[(FieldId, &Edn)]) {
+        let RowContext { row, function, .. } = *context;
         self.rows += 1;
         self.invocations += usize::from(row.ending.is_none());
-        for (id, value) in cells {
+        self.has_transactions = self.has_transactions || is_transaction(&row.value);
+        for &(id, value) in cells {
             let field = self.fields.entry(id).or_insert_with(|| IgnoredField::new(row.at));
             field.record(context, value, &self.written);
+            if row.ending.is_none() && is_write(function.usual) {
+                self.values.record_write((row.at, &function.name), (id, value));
+            }
         }
 
-        if row.ending.is_none() && is_write(context.usual) && self.written.len() < 4 * REMEMBERED_MAX {
+        if row.ending.is_none() && is_write(context.function.usual) && self.written.len() < 4 * REMEMBERED_MAX {
             match &row.value {
-                Edn::List(pair) if context.usual == "cas" => self.written.extend(pair.last().map(hash_of)),
+                Edn::List(pair) if context.function.usual == "cas" => self.written.extend(pair.last().map(hash_of)),
                 value @ (Edn::Int(_) | Edn::Text(_)) => _ = self.written.insert(hash_of(value)),
                 _ => {}
             }
@@ -154,7 +166,8 @@ impl IgnoredData {
     }
 
     /// Records the expected value of a put or a delete.
-    pub(crate) fn record_condition(&mut self, at: Position, field: FieldId, expected: &Edn) {
+    pub(crate) fn record_condition(&mut self, at: Position, field: FieldId, expected: &Edn, value: Option<&Edn>) {
+        self.has_real_conditions |= value != Some(expected);
         let (_, _, is_value) = self.condition.get_or_insert((field, at, false));
         *is_value |= !matches!(expected, Edn::Int(_)) && self.written.contains(&hash_of(expected));
     }
@@ -194,7 +207,10 @@ impl IgnoredData {
             let field = &fields[**id];
             let identifies_requests = field.is_request_id() && !ignored.may_be_record_id(field);
             let is_jepsens_remark = field.is_irrelevant() && !is_version(field) && fields.uses_only_jepsen_fields();
-            varies(ignored) && !identifies_requests && !is_jepsens_remark
+            varies(ignored)
+                && !identifies_requests
+                && !is_jepsens_remark
+                && !matches!(field.role, Some(FieldRole::Node | FieldRole::Index))
         };
         let ids = self.fields.iter().filter(is_evidence).map(|(id, _)| *id);
         let results = self.results.values().filter(|results| results.may_be_values());
@@ -220,84 +236,138 @@ impl IgnoredData {
         phrases
     }
 
-    /// Returns the other readings that the data suggests. `has_keys` is true if the operations name their objects.
-    pub(crate) fn trials(&self, fields: &FieldTable, has_keys: bool) -> Vec<Trial> {
+    /// Returns the other meanings that the data suggests. `has_keys` is true if the operations name their objects.
+    pub(crate) fn ambiguities(&self, fields: &FieldTable, has_keys: bool) -> Vec<Ambiguity> {
         let candidates = |is_candidate: &dyn Fn(&Field, &IgnoredField) -> bool| {
             let all = self.fields.iter().map(|(id, ignored)| (&fields[*id], ignored));
-            let found = all.filter(|(field, ignored)| is_candidate(field, ignored));
+            let found = all.filter(|(field, ignored)| !field.has_fixed_role() && is_candidate(field, ignored));
             found.take(CANDIDATES_MAX).collect::<Vec<_>>()
         };
-        let mut trials = Vec::new();
+        let with_role = |(field, ignored): (&Field, &IgnoredField), role: FieldRole, effect, may| {
+            ignored_field(field, ignored.first, may)
+                .or(effect, [role.name()])
+                .covering([field_phrase(field)])
+        };
+        let mut all = Vec::new();
+
+        // Jepsen's fields mean what they say, whatever is next to them.
+        if !fields.uses_only_jepsen_fields() {
+            all.extend(self.values.ambiguities(fields, &self.written));
+            all.extend(self.outcomes.ambiguities(fields));
+            all.extend(self.rival_ambiguities(fields));
+        }
 
         let key = fields.field_used_as(FieldRole::Key);
         let may_be_key = |field: &Field, ignored: &IgnoredField| {
-            let is_plausible = field.normalized == "id"
-                || has_keys && !field.is_irrelevant() && !contains_any(CIRCUMSTANCES, &field.normalized);
+            // A zero may be omitted.
             let is_in_all = ignored.in_invocations == self.invocations;
-            is_plausible && is_in_all && ignored.has_repeats && ignored.distinct.len() > 1 && key.is_some() == has_keys
+            let varies = match is_in_all {
+                true => ignored.distinct.len() > 1,
+                false => has_keys && ignored.is_set_in_reads && ignored.in_writes.count > 0,
+            };
+            varies && ignored.has_repeats && key.is_some() == has_keys && !is_version(field)
         };
         for (field, ignored) in candidates(&may_be_key) {
-            let doubt = (!has_keys && ignored.may_be_record_id(field)).then_some(TrialKind::Doubt);
-            for kind in [TrialKind::Excuse].into_iter().chain(doubt) {
-                let mut trial = field_trial(kind, (field, ignored.first), &[FieldRole::Key], "name the object");
-                key.iter()
-                    .for_each(|key| trial.readings[0].1.insert(Section::Fields, &key.path, "key"));
-                trials.push(trial);
+            let is_likely = !has_keys && (ignored.may_be_record_id(field) || field.may_be_address());
+            let effects = [Effect::Splits]
+                .into_iter()
+                .chain(is_likely.then_some(Effect::Restricts));
+            all.extend(effects.map(|effect| {
+                let ambiguity = with_role((field, ignored), FieldRole::Key, effect, "name the object");
+                key.into_iter().fold(ambiguity, |ambiguity, key| {
+                    ambiguity.with_entry(Section::Fields, &key.path, FieldRole::Key.name())
+                })
+            }));
+        }
+
+        for (field, ignored) in candidates(&|field, ignored| !self.has_transactions && ignored.groups_steps(field)) {
+            let (role, may) = (FieldRole::Transaction, "name the transaction that a row is a step of");
+            let mut ambiguity = with_role((field, ignored), role, Effect::Groups, may);
+            // Even if both verdicts were the same, a finding about single steps would be false.
+            if is_named_as_transaction(field) {
+                ambiguity.guess = None;
+                ambiguity = ambiguity.or(Effect::Changes, [FieldRole::Ignore.name()]);
             }
+            all.push(ambiguity);
         }
 
-        let may_be_condition = |field: &Field, ignored: &IgnoredField| {
-            !field.is_irrelevant() && !ignored.holds_versions(field) && ignored.holds_earlier_values()
-        };
-        trials.extend(candidates(&may_be_condition).into_iter().map(|(field, ignored)| {
-            let roles = [FieldRole::Expected];
+        for (field, ignored) in
+            candidates(&|field, ignored| !ignored.holds_versions(field) && ignored.holds_earlier_values())
+        {
             let may = "be the value that a write expects";
-            let mut trial = field_trial(TrialKind::Doubt, (field, ignored.first), &roles, may);
+            let ambiguity = with_role((field, ignored), FieldRole::Expected, Effect::Restricts, may);
             let as_version = is_version(field).then_some(FieldRole::ExpectedVersion.name());
-            trial.question.alternatives.extend(as_version);
-            trial
-        }));
-        if let Some((id, at, false)) = self.condition.filter(|(id, ..)| !fields[*id].is_stated) {
-            let roles = [FieldRole::ExpectedVersion];
-            let mut trial = field_trial(TrialKind::Excuse, (&fields[id], at), &roles, "be a version");
-            trial.question.guess = Some(FieldRole::Expected.name());
-            trial.question.problem = format!("the field {:?} may be an expected value or a version", fields[id].path);
-            trials.push(trial);
+            all.push(ambiguity.or(Effect::Relaxes, as_version));
+        }
+        if let Some((id, at, is_value)) = self.condition.filter(|(id, ..)| !fields[*id].is_stated) {
+            let name = &fields[id].path;
+            let problem = format!("the field {name:?} may be the value that a write requires, or something else");
+            let others = [
+                (!is_value).then_some(FieldRole::ExpectedVersion.name()),
+                (!self.has_real_conditions).then_some(FieldRole::Ignore.name()),
+            ];
+            let ambiguity = Ambiguity::new(at, (Section::Fields, name), Some(FieldRole::Expected.name()), problem);
+            all.push(
+                ambiguity
+                    .or(Effect::Relaxes, others.into_iter().flatten())
+                    .of_kind(AmbiguityKind::Usual),
+            );
         }
 
-        let may_be_duration = |field: &Field, ignored: &IgnoredField| {
-            self.invocations == 0 && !field.is_irrelevant() && ignored.is_amount && ignored.values.count == self.rows
-        };
-        trials.extend(candidates(&may_be_duration).into_iter().map(|(field, ignored)| {
-            field_trial(
-                TrialKind::Excuse,
-                (field, ignored.first),
-                &[FieldRole::Duration],
-                "be a duration",
-            )
-        }));
+        let durations =
+            candidates(&|_, ignored| self.invocations == 0 && ignored.is_amount && ignored.values.count == self.rows);
+        for field in durations {
+            all.push(with_role(field, FieldRole::Duration, Effect::Splits, "be a duration"));
+        }
+        for field in candidates(&|_, ignored| ignored.is_set_in_additions && !ignored.is_set_in_reads) {
+            all.push(with_role(
+                field,
+                FieldRole::Input,
+                Effect::Relaxes,
+                "be the amount of an increment",
+            ));
+        }
 
-        let may_be_amount = |field: &Field, ignored: &IgnoredField| {
-            !field.is_irrelevant() && ignored.is_set_in_additions && !ignored.is_set_in_reads
-        };
-        trials.extend(candidates(&may_be_amount).into_iter().map(|(field, ignored)| {
-            let may = "be the amount of an increment";
-            field_trial(TrialKind::Excuse, (field, ignored.first), &[FieldRole::Input], may)
-        }));
-
-        trials.extend(version_trial(&candidates(&|field, ignored| {
+        all.extend(version_ambiguity(&candidates(&|field, ignored| {
             ignored.holds_versions(field)
         })));
-        trials.extend(
-            self.results
-                .iter()
-                .filter_map(|(usual, results)| results.trial(usual, fields)),
-        );
-        trials
+        let results = self.results.iter();
+        all.extend(results.filter_map(|(usual, results)| results.ambiguity(usual, fields)));
+        all.retain(|one| !one.alternatives.is_empty());
+        all
+    }
+
+    /// Returns the fields that have lost the role of their name to another field.
+    fn rival_ambiguities(&self, fields: &FieldTable) -> Vec<Ambiguity> {
+        use FieldRole::{Client, End, Function, Key, Start, Time};
+
+        let rivals = self.fields.iter().filter_map(|(id, ignored)| {
+            let field = &fields[*id];
+            let role = field
+                .role
+                .filter(|role| matches!(role, Client | Function | Key | Time | Start | End))?;
+            let winner = fields.field_used_as(role).filter(|winner| winner.path != field.path)?;
+            (!winner.is_stated).then_some((field, ignored.first, role, winner))
+        });
+        let ambiguities = rivals.clone().map(|(field, at, role, _)| {
+            let ambiguity = ignored_field(field, at, &format!("be the real {}", role.name()));
+            let ambiguity = ambiguity.or(Effect::Splits, [role.name()]);
+            // The start and the end must come from the same clock.
+            let is_swapped = |other: FieldRole| other == role || role >= Time && other >= Time;
+            let swapped = rivals.clone().filter(|(_, _, other, _)| is_swapped(*other));
+            swapped.fold(ambiguity, |ambiguity, (other, _, other_role, winner)| {
+                let ambiguity = ambiguity.with_entry(Section::Fields, &winner.path, FieldRole::Ignore.name());
+                match other_role == role {
+                    true => ambiguity,
+                    false => ambiguity.with_entry(Section::Fields, &other.path, other_role.name()),
+                }
+            })
+        });
+        ambiguities.collect()
     }
 }
 
-/// The entry of [`IgnoredData::unchecked`] for the results of deletes.
+/// The entry of [`UnusedData::unchecked`] for the results of deletes.
 const FOUND_PHRASE: &str = "whether deletes found a value";
 
 fn field_phrase(field: &Field) -> String {
@@ -323,31 +393,24 @@ fn is_sent(field: &Field) -> bool {
     field.scope == FieldScope::Input || is_named_as_condition(field)
 }
 
-/// Returns the trial in which an ignored field has one of these roles.
-pub(super) fn field_trial(kind: TrialKind, (field, at): (&Field, Position), roles: &[FieldRole], may: &str) -> Trial {
-    let reading = |role: &FieldRole| {
-        let mut mapping = Mapping::default();
-        mapping.insert(Section::Fields, &field.path, role.name());
-        (role.name(), mapping)
-    };
-    Trial {
-        kind,
-        question: Ambiguity {
-            at,
-            section: Section::Fields,
-            name: field.path.clone(),
-            guess: Some(FieldRole::Ignore.name()),
-            alternatives: roles.iter().map(|role| role.name()).collect(),
-            problem: format!("the ignored field {:?} may {may}", field.path),
-        },
-        readings: roles.iter().map(reading).collect(),
-        covers: vec![field_phrase(field)],
-        is_speculative: false,
-    }
+fn is_named_as_transaction(field: &Field) -> bool {
+    contains_any(TRANSACTIONS, &field.normalized) && !contains_any("ctx transport transfer", &field.normalized)
 }
 
-/// Returns one trial for all versions of a file: those that writes send, and those that operations return.
-fn version_trial(candidates: &[(&Field, &IgnoredField)]) -> Option<Trial> {
+/// Returns the ambiguity of a field that `may` have a meaning, without its alternatives.
+fn ignored_field(field: &Field, at: Position, may: &str) -> Ambiguity {
+    let problem = format!("the ignored field {:?} may {may}", field.path);
+    Ambiguity::new(
+        at,
+        (Section::Fields, &field.path),
+        Some(FieldRole::Ignore.name()),
+        problem,
+    )
+    .of_kind(AmbiguityKind::Usual)
+}
+
+/// Returns one ambiguity for all versions of a file: those that writes send, and those that operations return.
+fn version_ambiguity(candidates: &[(&Field, &IgnoredField)]) -> Option<Ambiguity> {
     let sent = candidates
         .iter()
         .find(|(field, ignored)| is_sent(field) && !ignored.in_writes.is_constant());
@@ -357,30 +420,29 @@ fn version_trial(candidates: &[(&Field, &IgnoredField)]) -> Option<Trial> {
     });
 
     let (field, ignored) = sent.or(returned)?;
-    let both = [FieldRole::ExpectedVersion, FieldRole::Version];
+    let both = [FieldRole::ExpectedVersion, FieldRole::Version].map(FieldRole::name);
     let roles = match field.scope {
         _ if is_named_as_condition(field) => &both[..1],
         FieldScope::Output => &both[1..],
         FieldScope::Input | FieldScope::Row => &both[..],
     };
-    // Stores that do not check the version often accept 0 for every write.
-    let may_be_value = is_neutral_condition(field) && ignored.written_before.0 > 0;
-    let is_certain = sent.is_some() && ignored.in_writes.varies && !may_be_value;
-    let kind = if is_certain {
-        TrialKind::Evidence
-    } else {
-        TrialKind::Detail
-    };
-    let mut trial = field_trial(kind, (field, ignored.first), roles, "be the version of the key");
     // Growing values also pass as versions, which says little about them.
-    trial.covers.retain(|_| !may_be_value);
-    if let Some((other, _)) = sent.and(returned) {
-        trial.covers.push(field_phrase(other));
-        for (_, mapping) in &mut trial.readings {
-            mapping.insert(Section::Fields, &other.path, FieldRole::Version.name());
-        }
-    }
-    Some(trial)
+    let may_be_value = is_neutral_condition(field) && ignored.written_before.0 > 0;
+    // Stores that do not check the version often accept 0 for every write.
+    let kind = match sent.is_some() && ignored.in_writes.varies && !may_be_value {
+        true => AmbiguityKind::Evidence,
+        false => AmbiguityKind::Detail,
+    };
+    let ambiguity = ignored_field(field, ignored.first, "be the version of the key")
+        .or(Effect::Restricts, roles.iter().copied())
+        .of_kind(kind)
+        .covering((!may_be_value).then(|| field_phrase(field)));
+    Some(match sent.and(returned) {
+        Some((other, _)) => ambiguity
+            .with_entry(Section::Fields, &other.path, FieldRole::Version.name())
+            .covering([field_phrase(other)]),
+        None => ambiguity,
+    })
 }
 
 impl IgnoredResults {
@@ -390,35 +452,25 @@ impl IgnoredResults {
         !is_echo && !self.are_unset && !self.values.is_constant()
     }
 
-    fn trial(&self, usual: &str, fields: &FieldTable) -> Option<Trial> {
+    fn ambiguity(&self, usual: &str, fields: &FieldTable) -> Option<Ambiguity> {
         let (kind, uses) = match usual {
-            "delete" if self.values.varies => (TrialKind::Evidence, &[ValueUse::Found][..]),
+            "delete" if self.values.varies => (AmbiguityKind::Evidence, &[ValueUse::Found][..]),
             _ if usual == "delete" || !self.may_be_values() => return None,
-            "put" | "write" => (TrialKind::Results, &[ValueUse::Previous][..]),
-            _ => (TrialKind::Results, &[ValueUse::Previous, ValueUse::New][..]),
+            "put" | "write" => (AmbiguityKind::Results, &[ValueUse::Previous][..]),
+            _ => (AmbiguityKind::Results, &[ValueUse::Previous, ValueUse::New][..]),
         };
-        let reading = |value_use: &ValueUse| {
-            let mut mapping = Mapping::default();
-            mapping.insert(Section::Values, &self.function, value_use.name());
-            (value_use.name(), mapping)
-        };
-        let covers = self.fields.iter().map(|id| field_phrase(&fields[*id]));
-        Some(Trial {
-            kind,
-            question: Ambiguity {
-                at: self.first,
-                section: Section::Values,
-                name: self.function.clone(),
-                guess: Some(ValueUse::Input.name()),
-                alternatives: uses.iter().map(|value_use| value_use.name()).collect(),
-                problem: format!("the result of {} may be a value of its key", self.function),
-            },
-            readings: uses.iter().map(reading).collect(),
-            covers: covers
-                .chain((usual == "delete").then(|| FOUND_PHRASE.to_owned()))
-                .collect(),
-            is_speculative: false,
-        })
+        let problem = format!("the result of {} may be a value of its key", self.function);
+        let ambiguity = Ambiguity::new(
+            self.first,
+            (Section::Values, &self.function),
+            Some(ValueUse::Input.name()),
+            problem,
+        )
+        .or(Effect::Restricts, uses.iter().map(|value_use| value_use.name()))
+        .of_kind(kind)
+        .covering(self.fields.iter().map(|id| field_phrase(&fields[*id])))
+        .covering((usual == "delete").then_some(FOUND_PHRASE));
+        Some(ambiguity)
     }
 }
 
@@ -431,6 +483,7 @@ impl IgnoredField {
             distinct: BTreeSet::new(),
             has_repeats: false,
             counters: Some(BTreeMap::new()),
+            by_client: BTreeMap::new(),
             is_amount: true,
             is_set_in_reads: false,
             is_set_in_additions: false,
@@ -460,13 +513,18 @@ impl IgnoredField {
             };
             self.record_counter(&row.who, value);
         }
+        // In a file without invocations, the completions are the steps.
+        let is_step = row.ending.is_none() || self.in_invocations == 0;
+        if is_step && matches!(value, Edn::Int(_) | Edn::Text(_)) && self.by_client.len() < 16 * REMEMBERED_MAX {
+            *self.by_client.entry((hash, row.who.clone())).or_default() += 1;
+        }
 
         let is_set = !is_go_zero_value(value);
-        if !is_write(context.usual) {
+        if !is_write(context.function.usual) {
             self.is_set_in_reads |= is_set;
         } else if row.ending.is_none() {
             self.in_writes.add(hash);
-            self.is_set_in_additions |= context.usual == "add" && matches!(value, Edn::Int(_));
+            self.is_set_in_additions |= context.function.usual == "add" && matches!(value, Edn::Int(_));
             if is_set && self.written_before.1 < REMEMBERED_MAX {
                 self.written_before.0 += usize::from(*value != row.value && written.contains(&hash));
                 self.written_before.1 += 1;
@@ -505,6 +563,20 @@ impl IgnoredField {
     fn holds_earlier_values(&self) -> bool {
         let (found, all) = self.written_before;
         !self.is_set_in_reads && 2 * found > all
+    }
+
+    /// Returns true if a client has several rows with one value. Unless the name says that this is a transaction, clients
+    /// must have several values, and none in common.
+    fn groups_steps(&self, field: &Field) -> bool {
+        let (groups, steps) = (self.by_client.len(), self.by_client.values().sum::<usize>());
+        let values: BTreeSet<u64> = self.by_client.keys().map(|(value, _)| *value).collect();
+        let clients: BTreeSet<&Who> = self.by_client.keys().map(|(_, who)| who).collect();
+        // The values of a single client may as well be keys or nodes.
+        let is_private = values.len() == groups && (2..groups).contains(&clients.len()) && steps <= STEPS_MAX * groups;
+        let is_on_all_steps = self.is_set_in_reads && self.in_writes.count > 0 && !is_version(field);
+        steps > groups
+            && (is_named_as_transaction(field) && groups > 1
+                || (is_private || is_one_of(GROUPS, &field.normalized)) && is_on_all_steps)
     }
 
     fn holds_versions(&self, field: &Field) -> bool {
