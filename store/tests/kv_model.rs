@@ -98,7 +98,8 @@ fn step(kv: &mut Kv, model: &mut Model, call: Call) -> Result<(), TestCaseError>
         | command::Request::LeaseRevoke(_)
         | command::Request::Auth(_)
         | command::Request::Alarm(_)
-        | command::Request::Publish(_) => {
+        | command::Request::Publish(_)
+        | command::Request::LeaseTick(_) => {
             unreachable!("no call is one")
         }
     };

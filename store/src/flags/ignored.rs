@@ -43,7 +43,7 @@ const GROUPS: &[IgnoredFlagGroup] = &[
         switches: "initial-corrupt-check compact-hash-check-enabled",
     },
     IgnoredFlagGroup {
-        reason: "a lease gets its full time again when the leader changes",
+        reason: "leases always keep their remaining time",
         with_value: "",
         switches: "enable-lease-checkpoint enable-lease-checkpoint-persist",
     },

@@ -53,7 +53,7 @@ impl Kv {
         }
         let is_active = |kind| self.alarms.iter().any(|alarm| alarm.alarm() == kind);
         match command.request.as_ref()? {
-            Request::Auth(_) | Request::Alarm(_) | Request::Publish(_) => None,
+            Request::Auth(_) | Request::Alarm(_) | Request::Publish(_) | Request::LeaseTick(_) => None,
             _ if is_active(AlarmType::Corrupt) => Some(ApiError::corrupt()),
             _ => (is_active(AlarmType::Nospace) && needs_space(command)).then(ApiError::no_space),
         }
@@ -71,7 +71,8 @@ fn needs_space(command: &Command) -> bool {
             | Request::LeaseRevoke(_)
             | Request::Auth(_)
             | Request::Alarm(_)
-            | Request::Publish(_),
+            | Request::Publish(_)
+            | Request::LeaseTick(_),
         )
         | None => false,
     }

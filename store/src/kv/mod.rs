@@ -306,8 +306,8 @@ async fn try_apply<A: StateAccessMut>(mut access: A, command: &Command) -> Resul
         Request::LeaseRevoke(request) => Response::LeaseRevoke(Transaction::begin(access).revoke(request).await?),
         Request::Auth(change) => Response::Auth(access.write(|kv| kv.change_auth(change))?),
         Request::Alarm(request) => Response::Alarm(access.write(|kv| kv.change_alarm(request))),
-        // Consensus keeps the members. Here the command must do what it does in versions that cannot decode it.
-        Request::Publish(_) => return Err(KvError::EmptyCommand),
+        // Consensus keeps members and countdowns. Here the command must do what it does in versions that cannot decode it.
+        Request::Publish(_) | Request::LeaseTick(_) => return Err(KvError::EmptyCommand),
     })
 }
 

@@ -30,7 +30,7 @@ impl Kv {
             Some(command::Request::Compact(_) | command::Request::Auth(_) | command::Request::Alarm(_)) => {
                 Ok(self.auth.check_admin(caller)?)
             }
-            Some(command::Request::Publish(_)) | None => Ok(()),
+            Some(command::Request::Publish(_) | command::Request::LeaseTick(_)) | None => Ok(()),
         }
     }
 

@@ -48,7 +48,7 @@ pub struct Command {
     /// while users are not in force.
     #[prost(uint64, tag = "15")]
     pub caller: u64,
-    #[prost(oneof = "command::Request", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "command::Request", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub request: ::core::option::Option<command::Request>,
 }
 /// Nested message and enum types in `Command`.
@@ -74,6 +74,37 @@ pub mod command {
         /// The name and the client URLs of a member. To earlier versions this is an empty command, which changes nothing.
         #[prost(message, tag = "10")]
         Publish(super::super::super::etcdserverpb::Member),
+        /// An empty command to earlier versions too.
+        #[prost(message, tag = "11")]
+        LeaseTick(super::LeaseTick),
+    }
+}
+/// The time that has passed for the leases, by the leader's clock.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeaseTick {
+    /// The leader's term. In an entry of another term, the tick has no effect.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// The time since the previous tick. It passes before the following fields take effect.
+    #[prost(uint64, tag = "2")]
+    pub elapsed_ms: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub started: ::prost::alloc::vec::Vec<lease_tick::Countdown>,
+    /// The leases whose countdowns stop, because they were renewed.
+    #[prost(int64, repeated, tag = "4")]
+    pub renewed: ::prost::alloc::vec::Vec<i64>,
+}
+/// Nested message and enum types in `LeaseTick`.
+pub mod lease_tick {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Countdown {
+        #[prost(int64, tag = "1")]
+        pub id: i64,
+        /// The index of the entry that granted the lease, because its ID can be used again.
+        #[prost(uint64, tag = "2")]
+        pub grant_index: u64,
+        #[prost(uint64, tag = "3")]
+        pub remaining_ms: u64,
     }
 }
 /// A change of users and roles. Passwords are hashed.

@@ -1,5 +1,6 @@
 //! Client requests: writes, linearizable reads, leases and health checks, and the limits on them.
 
+mod deadlines;
 mod health;
 pub(super) mod lease;
 pub(super) mod limits;

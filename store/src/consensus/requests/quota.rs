@@ -215,7 +215,8 @@ fn command_cost(command: &Command) -> u64 {
             | Request::LeaseRevoke(_)
             | Request::Auth(_)
             | Request::Alarm(_)
-            | Request::Publish(_),
+            | Request::Publish(_)
+            | Request::LeaseTick(_),
         )
         | None => 0,
     }

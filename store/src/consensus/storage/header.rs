@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_env::Env;
 use tribunal_history::{LogIndex, Term};
 
+use super::countdowns::SavedCountdowns;
 use crate::consensus::divergence::log_digest::{LogCheckpoints, LogDigest};
 use crate::consensus::types::{LogId, SnapshotMeta};
 use crate::consensus::wire::{MemberDetails, take_trailer};
@@ -31,6 +32,7 @@ pub(in crate::consensus) struct HeaderExtensions {
     pub quota_alarms: BTreeSet<u64>,
     /// The names and client URLs in the log, by member.
     pub published: BTreeMap<u64, MemberDetails>,
+    pub countdowns: SavedCountdowns,
 }
 
 /// Reads a snapshot's metadata.
@@ -41,6 +43,7 @@ pub(super) fn read_header<E: Env>(stored: &StoredSnapshot<E>) -> Result<(Snapsho
         checkpoints: take_trailer(&mut rest).map_err(malformed)?,
         quota_alarms: take_trailer(&mut rest).map_err(malformed)?,
         published: take_trailer(&mut rest).map_err(malformed)?,
+        countdowns: take_trailer(&mut rest).map_err(malformed)?,
     };
     Ok((header, extensions))
 }
@@ -57,10 +60,12 @@ pub(in crate::consensus) fn encode_header(
         checkpoints,
         quota_alarms,
         published,
+        countdowns,
     } = extensions;
 
     // Empty fields at the end are omitted, so that the snapshot is identical to the one that an earlier version writes.
     let bytes = match (quota_alarms.is_empty(), published.is_empty()) {
+        _ if !countdowns.is_empty() => postcard::to_vec(&(header, checkpoints, quota_alarms, published, countdowns)),
         (_, false) => postcard::to_vec(&(header, checkpoints, quota_alarms, published)),
         (false, true) => postcard::to_vec(&(header, checkpoints, quota_alarms)),
         (true, true) => postcard::to_vec(&(header, checkpoints)),

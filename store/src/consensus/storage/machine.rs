@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
-use tribunal_env::Env;
+use tribunal_env::{Clock as _, Env};
 use tribunal_history::evidence::SnapshotOrigin;
 use tribunal_history::{Evidence, LogIndex, Revision, Term};
 use tribunal_proto::etcdserverpb::AlarmType;
@@ -18,6 +19,7 @@ use tribunal_proto::peer::command::Request;
 use tribunal_proto::peer::command_reply::Response;
 use tribunal_proto::peer::{Command, CommandReply};
 
+use super::countdowns::Countdowns;
 use super::header::{
     HeaderExtensions, SnapshotHeader, encode_header, invalid_snapshot_error, log_digest_of, log_id_to_position,
     read_header,
@@ -57,6 +59,8 @@ pub struct Machine<E: Env> {
     space_signal: WatchedCounter<E>,
     /// Entries before this index were committed before the start. They are replayed without being logged again.
     replayed_before: u64,
+    /// The time of the start, and the last entry that the log had then.
+    start: (Duration, Option<Position>),
     /// The number of I/O errors in saving or loading snapshots, and the last of them.
     snapshot_errors: Arc<Mutex<(u64, Option<WalError>)>>,
 }
@@ -79,6 +83,7 @@ struct AppliedState {
     quota_alarms: BTreeSet<u64>,
     /// The names and client URLs in the log, by member.
     published: BTreeMap<u64, MemberDetails>,
+    countdowns: Countdowns,
     digests: RecentDigests,
     /// Size of the state in the newest snapshot, plus that of the entries applied since.
     stored_bytes: u64,
@@ -91,8 +96,10 @@ impl<E: Env> Machine<E> {
             used: Kv::new().used_bytes().into(),
             ..StorageSizes::default()
         };
+        let last = log.next_index().checked_sub(1).and_then(|index| log.position(index));
         Self {
             replayed_before: log.next_uncommitted(),
+            start: (env.clock().monotonic(), last),
             env,
             log,
             snapshots,
@@ -120,6 +127,12 @@ impl<E: Env> Machine<E> {
     /// Runs `read` on the applied state, under its lock.
     pub fn with_state<R>(&self, read: impl FnOnce(&Kv) -> R) -> R {
         read(&self.lock().kv)
+    }
+
+    /// Runs `read` on the applied state and the countdowns of its leases.
+    pub(in crate::consensus) fn with_leases<R>(&self, read: impl FnOnce(&Kv, &Countdowns) -> R) -> R {
+        let state = self.lock();
+        read(&state.kv, &state.countdowns)
     }
 
     /// Returns the last applied membership, or `None` if there is none yet.
@@ -225,6 +238,30 @@ impl<E: Env> Machine<E> {
         }
     }
 
+    /// Updates the countdowns of leases after a command.
+    fn track_lease_command(&self, log_id: LogId, command: &Command, reply: &CommandReply) {
+        match (&command.request, &reply.response) {
+            (_, Some(Response::LeaseGrant(granted))) => self.lock_mut().countdowns.on_grant(granted.id, log_id.index),
+            (Some(Request::LeaseRevoke(revoked)), Some(Response::LeaseRevoke(_))) => {
+                self.lock_mut().countdowns.on_revoke(revoked.id);
+            }
+            (Some(Request::LeaseTick(tick)), _) if tick.term == log_id.leader_id.term => {
+                let AppliedState { kv, countdowns, .. } = &mut *self.lock_mut();
+                countdowns.on_tick(tick, self.known_since(log_id), |id| kv.lease_ttl(id).is_some());
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns a time at which an entry certainly existed. After a restart, the last ones are applied only once there is a
+    /// leader again.
+    fn known_since(&self, entry: LogId) -> Duration {
+        match self.start {
+            (time, Some(last)) if entry.leader_id.term == last.term.0 && entry.index <= last.index.0 => time,
+            _ => self.env.clock().monotonic(),
+        }
+    }
+
     /// Logs an applied change of users or alarms, and tracks the quota's alarms and the members' details.
     fn record_admin_command(&self, index: u64, command: &Command, reply: &CommandReply) {
         match (&command.request, &reply.response) {
@@ -279,6 +316,7 @@ impl<E: Env> Machine<E> {
                 checkpoints: last.map(|last| self.log.checkpoints(last.index)).unwrap_or_default(),
                 quota_alarms: state.quota_alarms.clone(),
                 published: state.published.clone(),
+                countdowns: state.countdowns.save(),
             },
             meta: SnapshotMeta {
                 last_log_id,
@@ -362,6 +400,7 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
                 Payload::Normal(proposal) => match proposal.command() {
                     Ok(command) => {
                         let reply = self.execute(&command, responder.is_some()).await;
+                        self.track_lease_command(log_id, &command, &reply);
                         self.record_admin_command(log_id.index, &command, &reply);
                         (reply, command.operation)
                     }
@@ -381,6 +420,9 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
                         .extend(before.filter(|id| membership.get_node(id).is_none()));
                     state.published.retain(|id, _| membership.get_node(id).is_some());
                     state.membership = StoredMembership::new(Some(log_id), membership);
+                }
+                if state.applied.is_some_and(|last| last.leader_id != log_id.leader_id) {
+                    state.countdowns.on_new_term();
                 }
                 state.applied = Some(log_id);
                 state.digests.push(log_id.index, &state.kv);
@@ -541,6 +583,7 @@ impl<E: Env> Machine<E> {
             state.removed = removed;
             state.quota_alarms = extensions.quota_alarms;
             state.published = extensions.published;
+            state.countdowns = Countdowns::load(extensions.countdowns, self.env.clock().monotonic());
             state.digests = RecentDigests::default();
             if let Some(last) = meta.last_log_id {
                 state.digests.push(last.index, &kv);
@@ -732,6 +775,7 @@ impl<E: Env> Clone for Machine<E> {
             sizes: Arc::clone(&self.sizes),
             space_signal: self.space_signal.clone(),
             replayed_before: self.replayed_before,
+            start: self.start,
             snapshot_errors: Arc::clone(&self.snapshot_errors),
         }
     }

@@ -1,6 +1,7 @@
 //! A member's data: openraft's log and state machine, and how they are opened, trimmed, exported and restored.
 
 mod audit_log;
+pub(super) mod countdowns;
 mod export;
 pub(super) mod header;
 pub(super) mod log;
