@@ -277,7 +277,7 @@ fn faults_and_defects_are_listed_in_groups() {
         ("faults", 49, "cut-file [old name] now truncate-file"),
         (
             "defects",
-            44,
+            45,
             "duplicate-event [watch] a watch receives the last change of each response again",
         ),
     ] {

@@ -163,10 +163,12 @@ fn server_starts_with_every_etcd_invocation_style() {
             (_, [("ETCD_DATA_DIR", _), _]) => "V",
             _ => "default.etcd",
         };
-        assert!(
-            server.folder.path().join(data).join("wal").is_dir(),
-            "{words} {variables:?}"
-        );
+        let log = match words.contains("--wal-dir") {
+            true => "W".to_owned(),
+            false => format!("{data}/wal"),
+        };
+        let segment = server.folder.path().join(log).join("0000000000000001.wal");
+        assert!(segment.is_file(), "{words} {variables:?}");
     }
 }
 

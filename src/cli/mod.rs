@@ -126,7 +126,7 @@ enum CliCommand {
     Bench(bench::BenchArgs),
     /// Run one node of the bundled store, with etcd's flags
     Node(Box<node::NodeArgs>),
-    /// Restore a data directory from a snapshot
+    /// Verify or restore a snapshot
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     /// List runs, systems, workloads, faults and other names

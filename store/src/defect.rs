@@ -247,6 +247,12 @@ named_enum! {
             "a leader without a quorum keeps the followers that it reaches from electing another one",
             &[PROCESS, SIMULATION],
         ),
+        /// Calls between members do not say which cluster they belong to. After a restore, a leader of the old cluster
+        /// takes over the restored members, or stops them. Acts in `peer::boundary` and `cluster::admission`.
+        OldClusterObeyed = "old-cluster-obeyed" => (
+            "members that were restored from a snapshot accept calls from the cluster that they replace",
+            &[SIMULATION],
+        ),
     }
 }
 

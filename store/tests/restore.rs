@@ -18,9 +18,10 @@ use tribunal_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use tribunal_proto::peer::auth_change::Change;
 use tribunal_proto::peer::{Command, command};
 use tribunal_store::consensus::{self};
+use tribunal_store::folder::manifest;
 use tribunal_store::kv::Kv;
-use tribunal_store::real::{NodeConfig, RestoreConfig, RestoreError, restore, run};
-use tribunal_store::service::{AuthService, Consensus as _, MaintenanceService};
+use tribunal_store::real::{NodeConfig, RestoreConfig, RestoreError, restore, run, snapshot_status};
+use tribunal_store::service::{ApiError, AuthService, Consensus as _, MaintenanceService};
 
 use crate::against_etcd::{Etcd, free_url};
 use crate::group::{Cut, Group, Options, TOKEN, at_last, in_virtual_time};
@@ -58,9 +59,18 @@ async fn restored(group: &Group, place: usize, state: Kv) -> MemoryDisk {
     env.disk().clone()
 }
 
+/// Returns the disk of a member that an earlier version has restored, which has no roster.
+async fn restored_without_roster(group: &Group, place: usize, state: Kv) -> MemoryDisk {
+    let disk = restored(group, place, state).await;
+    let mut manifest = manifest::load(&disk).await.expect("reads").expect("exists");
+    manifest.roster = None;
+    manifest::save(&disk, &manifest).await.expect("is written");
+    disk
+}
+
 #[test]
 fn restored_members_continue_from_snapshot_state() {
-    TokioRuntime::new(2).block_on(async {
+    in_virtual_time(async {
         let options = Options {
             election: Duration::from_millis(100),
             ..Options::default()
@@ -79,11 +89,9 @@ fn restored_members_continue_from_snapshot_state() {
 
         // A member restored from another snapshot does not belong to this cluster.
         let other = restored(&group, 2, state(21)).await;
-        let why = match group.revive(2, other).await {
-            Ok(()) => group.nodes[2].failed().await,
-            Err(error) => error.to_string(),
-        };
-        assert!(why.contains("etcdctl member remove"), "{why}");
+        group.revive(2, other).await.expect("starts");
+        let read = group.get(&group.nodes[2], SETTLE_TIME, "old19").await;
+        assert_eq!(read, Err(ApiError::no_leader()));
         for place in 0..2 {
             let read = group.get(&group.nodes[place], LONG, "old19").await;
             assert_eq!(read, Ok(Some(("v".to_owned(), state(20).revision().0))));
@@ -103,13 +111,14 @@ async fn old_cluster() -> Group {
     group
 }
 
-/// Kills all members, and starts those at `places` from a snapshot. Returns the old disk of n1.
-async fn restore_members(group: &mut Group, places: &[usize]) -> MemoryDisk {
+/// Kills all members, and starts those at `places` from a snapshot, as an earlier version restores it. Returns the old
+/// disk of n1.
+async fn restore_without_rosters(group: &mut Group, places: &[usize]) -> MemoryDisk {
     let old_disk = group.kill(0).await;
     group.kill(1).await;
     group.kill(2).await;
     for &place in places {
-        let disk = restored(group, place, state(20)).await;
+        let disk = restored_without_roster(group, place, state(20)).await;
         group.revive(place, disk).await.expect("starts");
     }
 
@@ -131,15 +140,143 @@ async fn assert_members_serve(group: &Group, places: &[usize]) {
     }
 }
 
+/// Replaces a running member with one that is restored from the usual snapshot.
+async fn restore_member(group: &mut Group, place: usize) {
+    group.kill(place).await;
+    let disk = restored(group, place, state(20)).await;
+    group.revive(place, disk).await.expect("starts");
+}
+
+/// Returns the place of the leader, and those of the two others.
+async fn leader_and_followers(group: &Group) -> (usize, [usize; 2]) {
+    let leader = group.leader().await.id();
+    let place = group.nodes.iter().position(|node| node.id() == leader);
+    let place = place.expect("it is a member");
+    (place, [(place + 1) % 3, (place + 2) % 3])
+}
+
+#[test]
+fn old_leader_neither_leads_nor_stops_restored_majority() {
+    in_virtual_time(async {
+        let mut group = old_cluster().await;
+        // The second round restores the same snapshot again, beside a leader from the first one.
+        for _ in 0..2 {
+            let (old, majority) = leader_and_followers(&group).await;
+            at_last(|| group.put(&group.nodes[old], LONG, "k", "old")).await;
+            group.cut(group.nodes[old].id(), Cut::Silent);
+            for place in majority {
+                restore_member(&mut group, place).await;
+            }
+            at_last(|| group.put(&group.nodes[majority[0]], LONG, "k", "new")).await;
+
+            group.heal();
+            let read = group.get(&group.nodes[old], SETTLE_TIME, "k").await;
+            assert!(read.is_err(), "{read:?}");
+            let why = group.nodes[old].failed().await;
+            assert!(why.contains(&format!("n{} (", majority[0] + 1)), "{why}");
+            assert!(!why.contains("force-new-cluster"), "{why}");
+            assert_members_serve(&group, &majority).await;
+
+            restore_member(&mut group, old).await;
+            assert_members_serve(&group, &[0, 1, 2]).await;
+        }
+    });
+}
+
+#[test]
+fn old_leader_does_not_lead_new_cluster_without_roster() {
+    for is_wiped in [false, true] {
+        in_virtual_time(async {
+            let mut group = old_cluster().await;
+            // The old cluster's term must be the higher one.
+            for _ in 0..3 {
+                let (leader, _) = leader_and_followers(&group).await;
+                group.restart(leader).await;
+                at_last(|| group.put(&group.nodes[leader], LONG, "k", "old")).await;
+            }
+
+            let (old, majority) = leader_and_followers(&group).await;
+            group.cut(group.nodes[old].id(), Cut::Refused);
+            for place in majority {
+                group.kill(place).await;
+            }
+            for place in majority {
+                let disk = match is_wiped {
+                    true => MemoryDisk::default(),
+                    false => restored_without_roster(&group, place, state(20)).await,
+                };
+                group.revive(place, disk).await.expect("starts");
+            }
+            at_last(|| group.put(&group.nodes[majority[0]], LONG, "k", "new")).await;
+
+            // The old leader's heartbeats arrive before any handshake does.
+            group.heal();
+            group.withhold("member/introduce", group.nodes[old].id());
+            let read = group.get(&group.nodes[old], SETTLE_TIME, "k").await;
+            assert!(read.is_err(), "{read:?}");
+
+            group.heal();
+            group.nodes[old].failed().await;
+            group.kill(old).await;
+            assert_members_serve(&group, &majority).await;
+        });
+    }
+}
+
+#[test]
+fn lone_restored_member_waits_while_old_majority_serves() {
+    in_virtual_time(async {
+        let mut group = old_cluster().await;
+        for _ in 0..2 {
+            let (first, [second, third]) = leader_and_followers(&group).await;
+            restore_member(&mut group, first).await;
+            at_last(|| group.put(&group.nodes[second], LONG, "k", "new")).await;
+            assert_members_serve(&group, &[second, third]).await;
+            assert!(!group.nodes[first].has_refused());
+            assert!(group.get(&group.nodes[first], SETTLE_TIME, "k").await.is_err());
+
+            for place in [second, third] {
+                restore_member(&mut group, place).await;
+            }
+            assert_eq!(at_last(|| group.get(&group.nodes[first], LONG, "k")).await, None);
+            TokioRuntime::sleep(SETTLE_TIME).await;
+        }
+    });
+}
+
+#[test]
+fn restored_cluster_admits_new_member_and_rejects_wiped_one() {
+    in_virtual_time(async {
+        let mut group = old_cluster().await;
+        for place in 0..3 {
+            restore_member(&mut group, place).await;
+        }
+        let leader = group.leader().await;
+        at_last(|| group.put(&leader, LONG, "k", "new")).await;
+
+        let added = at_last(|| group.add(&leader, 4, false)).await;
+        group.join(4, &added).await;
+        assert_members_serve(&group, &[3]).await;
+        group.restart(3).await;
+        assert_members_serve(&group, &[3]).await;
+
+        group.kill(0).await;
+        group.revive(0, MemoryDisk::default()).await.expect("starts");
+        let why = group.nodes[0].failed().await;
+        assert!(why.contains("its folder is empty"), "{why}");
+        assert_members_serve(&group, &[1, 2, 3]).await;
+    });
+}
+
 #[test]
 fn directory_from_before_restore_stops_only_its_own_member() {
     // The second restore of the same snapshot, and a majority without a leader, make no difference.
     for (restores, has_leader) in [(1, true), (1, false), (2, false)] {
         in_virtual_time(async {
             let mut group = old_cluster().await;
-            let mut old_disk = restore_members(&mut group, &[0, 1, 2]).await;
+            let mut old_disk = restore_without_rosters(&mut group, &[0, 1, 2]).await;
             if restores == 2 {
-                old_disk = restore_members(&mut group, &[0, 1, 2]).await;
+                old_disk = restore_without_rosters(&mut group, &[0, 1, 2]).await;
             }
 
             let new_disk = group.kill(0).await;
@@ -163,10 +300,10 @@ fn directory_from_before_restore_stops_only_its_own_member() {
 fn directory_from_before_restore_is_not_taken_for_the_restored_one() {
     in_virtual_time(async {
         let mut group = old_cluster().await;
-        let old_disk = restore_members(&mut group, &[1, 2]).await;
+        let old_disk = restore_without_rosters(&mut group, &[1, 2]).await;
         group.revive(0, old_disk).await.expect_err("it is outdated");
 
-        let new_disk = restored(&group, 0, state(20)).await;
+        let new_disk = restored_without_roster(&group, 0, state(20)).await;
         group.revive(0, new_disk).await.expect("starts");
         assert_members_serve(&group, &[0, 1, 2]).await;
 
@@ -184,7 +321,7 @@ fn member_from_before_restore_wins_no_election() {
         let leader = group.leader().await;
         at_last(|| group.remove(&leader, group.nodes[2].id())).await;
         TokioRuntime::sleep(SETTLE_TIME).await;
-        let old_disk = restore_members(&mut group, &[0, 1, 2]).await;
+        let old_disk = restore_without_rosters(&mut group, &[0, 1, 2]).await;
 
         // Only n1 can win, and no handshake warns it. Its log is the longest, but it does not know what is committed.
         group.kill(0).await;
@@ -215,7 +352,7 @@ fn removal_before_restore_does_not_stop_restored_member() {
         let leader = group.leader().await;
         at_last(|| group.remove(&leader, group.nodes[2].id())).await;
         TokioRuntime::sleep(SETTLE_TIME).await;
-        let old_disk = restore_members(&mut group, &[0, 1, 2]).await;
+        let old_disk = restore_without_rosters(&mut group, &[0, 1, 2]).await;
 
         // The old n1 keeps running while nothing that could stop it gets through, and says that n3 was removed.
         group.kill(0).await;
@@ -280,6 +417,7 @@ impl Cluster {
             revision_bump: 0,
             snapshot: snapshot.to_owned(),
             data_dir: self.data_dir(place),
+            wal_dir: None,
             name,
             advertise_peer_urls: urls,
             initial_cluster: self.peers.clone(),
@@ -443,11 +581,16 @@ fn restore_requires_complete_snapshot_and_empty_directory() {
         std::fs::write(&path, damaged).expect("is written");
         let refused = restore(&config).await.expect_err("a bit is wrong");
         assert_matches!(refused, RestoreError::Damaged { .. }, "{refused}");
+        assert_matches!(snapshot_status(&path), Err(RestoreError::Damaged { .. }));
         for cut in [bytes.len() - 32, bytes.len() - 1, 4096, 0] {
             std::fs::write(&path, &bytes[..cut]).expect("is written");
             let refused = restore(&config).await.expect_err("its end is missing");
             assert!(refused.to_string().contains("--skip-hash-check"), "{refused}");
+            assert_matches!(snapshot_status(&path), Err(RestoreError::NoHash { .. }));
         }
+        std::fs::write(&path, &bytes).expect("is written");
+        let status = snapshot_status(&path).expect("it is whole");
+        assert_eq!((status.keys, status.size_bytes), (50, bytes.len() as u64));
         assert!(!config.data_dir.exists(), "nothing was made");
 
         // As copied from a data folder of etcd.

@@ -5,8 +5,9 @@
 //! Jobs share nothing, so a seed that kills its process affects no other seed.
 #![expect(clippy::disallowed_methods, reason = "an interruption comes in real time")]
 
+mod old_copies;
 mod process;
-mod restored;
+mod restores;
 mod scenario;
 mod seed;
 mod slow_links;

@@ -12,7 +12,7 @@ use tribunal_history::{AnomalyClass, Event, Finding, Outcome, file, jsonl};
 use tribunal_store::defect::Defect;
 
 use super::seed::SeedResult;
-use super::{restored, slow_links};
+use super::{old_copies, restores, slow_links};
 use crate::batch::record::RunRecord;
 use tribunal_harness::checks::streamed::HistoryCounts;
 use tribunal_harness::output::run_dir::RunDir;
@@ -30,6 +30,8 @@ pub enum Scenario {
     SlowLinks,
     /// The nodes agree after older copies have replaced some data directories.
     OldCopies,
+    /// A majority that is restored from a snapshot ignores the nodes that still have their old data.
+    Restores,
 }
 
 /// What a scenario has shown under one seed.
@@ -44,6 +46,23 @@ pub(super) struct ScenarioRun {
 }
 
 impl Scenario {
+    /// All scenarios.
+    pub const ALL: [Self; 3] = [Self::SlowLinks, Self::OldCopies, Self::Restores];
+
+    /// Returns the scenario that a planted bug selects by itself, because it shows nowhere else.
+    pub fn implied_by(defect: &str) -> Option<Self> {
+        match defect.parse().ok()? {
+            Defect::FixedAppendDeadline => Some(Self::SlowLinks),
+            Defect::OldClusterObeyed => Some(Self::Restores),
+            _ => None,
+        }
+    }
+
+    /// Returns the flag of `tribunal simulate` that selects it.
+    pub fn flag(self) -> String {
+        format!("--{}", self.name())
+    }
+
     /// Runs a seed. With `runs_dir`, a violation gets a run directory.
     ///
     /// # Errors
@@ -52,7 +71,8 @@ impl Scenario {
         let planted: Option<Defect> = defect.map(str::parse).transpose().context("--defect")?;
         let ran = match self {
             Self::SlowLinks => slow_links::run_seed(seed, planted),
-            Self::OldCopies => restored::run_seed(seed, planted),
+            Self::OldCopies => old_copies::run_seed(seed, planted),
+            Self::Restores => restores::run_seed(seed, planted),
         };
         let mut results = self.results(seed, defect, &ran);
         let command = results.commands.concat();
@@ -89,6 +109,7 @@ impl Scenario {
         match self {
             Self::SlowLinks => "slow-links",
             Self::OldCopies => "old-copies",
+            Self::Restores => "restores",
         }
     }
 
@@ -115,6 +136,7 @@ impl Scenario {
         let promise = match self {
             Self::SlowLinks => "Every node serves its clients on slow links",
             Self::OldCopies => "The nodes agree after restarts from older copies",
+            Self::Restores => "A restored cluster ignores the nodes of the old one",
         };
         let property = BuiltInProperty::Consistency.property_with_name(name, promise, ran.assessment.clone());
         let headline = sentence(property.note());

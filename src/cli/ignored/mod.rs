@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use itertools::Itertools as _;
+use tribunal_batch::sweep::Scenario;
 use tribunal_harness::config::resolve::ignored::{IgnoreRule, IgnoredSetting};
-use tribunal_store::defect::Defect;
 use tribunal_workload::maelstrom::Kind;
 use tribunal_world_process::System;
 
@@ -151,11 +151,12 @@ const SIMULATE: &[CommandRule] = &[IgnoreRule {
     settings: "time-limit nodes workload keys value-bytes concurrency rate nemesis nemesis-interval \
             partial-partitions heartbeat-interval election-timeout",
     when: |flags| {
-        flags.has_flag("old-copies")
-            || flags.has_flag("slow-links")
-            || flags.value("defect") == Defect::FixedAppendDeadline.name()
+        ["old-copies", "restores", "slow-links"]
+            .iter()
+            .any(|flag| flags.has_flag(flag))
+            || Scenario::implied_by(flags.value("defect")).is_some()
     },
-    reason: "--old-copies and --slow-links have their own cluster, workload and faults",
+    reason: "--old-copies, --restores and --slow-links have their own cluster, workload and faults",
 }];
 
 const EXPLORE_VALIDATE: &[CommandRule] = &[IgnoreRule {

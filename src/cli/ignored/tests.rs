@@ -40,7 +40,7 @@ const ALWAYS_APPLIED: &[(&str, &str)] = &[
     ("demo", "defect open"),
     (
         "simulate",
-        "seeds budget old-copies slow-links stop-after jobs expect-fail fail-on open json",
+        "seeds budget old-copies restores slow-links stop-after jobs expect-fail fail-on open json",
     ),
     ("replay", "trace reseed budget expect-fail"),
     (
@@ -59,7 +59,7 @@ const ALWAYS_APPLIED: &[(&str, &str)] = &[
     ("explore serve", "layer nodes terms entries no-pre-vote defect port"),
     (
         "node",
-        "name data-dir listen-client-urls listen-client-http-urls enable-grpc-gateway host-whitelist \
+        "name data-dir wal-dir listen-client-urls listen-client-http-urls enable-grpc-gateway host-whitelist \
          advertise-client-urls listen-peer-urls initial-advertise-peer-urls initial-cluster initial-cluster-state \
          force-new-cluster initial-cluster-token heartbeat-interval election-timeout snapshot-count \
          snapshot-catchup-entries quota-backend-bytes listen-metrics-urls auto-compaction-retention \
@@ -73,7 +73,7 @@ const ALWAYS_APPLIED: &[(&str, &str)] = &[
     ),
     (
         "snapshot restore",
-        "name data-dir initial-cluster initial-cluster-token initial-advertise-peer-urls skip-hash-check \
+        "name data-dir wal-dir initial-cluster initial-cluster-token initial-advertise-peer-urls skip-hash-check \
          bump-revision mark-compacted",
     ),
     ("bench", "system vs nodes operations outstanding time-limit rounds"),

@@ -25,11 +25,21 @@ pub(crate) async fn wait_for_interrupt() {
 
 /// Like [`wait_for_interrupt`], but catches the signals from the call on, not from the first poll. Needs a runtime.
 fn listen_for_interrupt() -> impl Future<Output = ()> + Send + 'static {
+    listen_for([SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()])
+}
+
+/// Like [`listen_for_interrupt`], for a server. It ignores SIGHUP, which tools send after they have rotated a log.
+pub(crate) fn listen_for_shutdown() -> impl Future<Output = ()> + Send + 'static {
+    // The handler stays installed after its stream is dropped.
+    drop(signal(SignalKind::hangup()));
+    listen_for([SignalKind::interrupt(), SignalKind::terminate()])
+}
+
+fn listen_for<const N: usize>(kinds: [SignalKind; N]) -> impl Future<Output = ()> + Send + 'static {
     let received = async |signal: std::io::Result<Signal>| match signal {
         Ok(mut signal) => signal.recv().await,
         Err(_) => std::future::pending().await,
     };
-    let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
     let signals = kinds.map(signal);
     async move {
         futures_util::future::select_all(signals.map(|signal| Box::pin(received(signal)))).await;

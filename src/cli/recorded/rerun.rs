@@ -107,7 +107,7 @@ const RECORDED: [&str; 4] = ["check", "explore", "quorum", "simulate"];
 /// Their flags that neither start a program nor write a file.
 const HARMLESS: &str = "spec initial consistency mapping layer nodes terms entries no-pre-vote defect steps seed seeds recall \
     system time-limit workload keys value-bytes concurrency rate nemesis nemesis-interval heartbeat-interval \
-    election-timeout old-copies slow-links";
+    election-timeout old-copies restores slow-links";
 
 impl RerunCommand {
     /// Reads the recipe of the run in `dir`. The command refers to it as `path`. A killed run has no report.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use clap::Args;
-use tribunal_batch::sweep::Sweep;
+use tribunal_batch::sweep::{Scenario, Sweep};
 use tribunal_harness::config::resolve::ignored::IgnoredSetting;
 use tribunal_harness::config::settings::{CoverageFlags, SimulationFlags};
 use tribunal_harness::output::run_dir;
@@ -42,12 +42,8 @@ pub(crate) struct SimulateArgs {
     settings: SimulationFlags,
     #[command(flatten)]
     coverage: CoverageFlags,
-    /// Check that serving nodes agree after restarts from older copies
-    #[arg(long)]
-    old_copies: bool,
-    /// Check progress with large values on slow links
-    #[arg(long, conflicts_with = "old_copies")]
-    slow_links: bool,
+    #[command(flatten)]
+    scenario: ScenarioFlags,
     /// Stop at the first failing seed
     #[arg(long)]
     fail_fast: bool,
@@ -70,18 +66,43 @@ pub(crate) struct SimulateArgs {
     json: bool,
 }
 
+/// The flags that replace a seed's workload and faults with a scenario.
+#[derive(Clone, Copy, Debug, Args)]
+#[group(multiple = false)]
+struct ScenarioFlags {
+    /// Check that serving nodes agree after restarts from older copies
+    #[arg(long)]
+    old_copies: bool,
+    /// Check that restored nodes ignore the old ones
+    #[arg(long)]
+    restores: bool,
+    /// Check progress with large values on slow links
+    #[arg(long)]
+    slow_links: bool,
+}
+
+impl ScenarioFlags {
+    fn selected(self) -> Option<Scenario> {
+        let flags = [
+            (self.old_copies, Scenario::OldCopies),
+            (self.restores, Scenario::Restores),
+            (self.slow_links, Scenario::SlowLinks),
+        ];
+        flags
+            .into_iter()
+            .find_map(|(is_set, scenario)| is_set.then_some(scenario))
+    }
+}
+
 /// Directory for the run directories of sweeps, below that of all runs.
 const FOLDER: &str = "simulate";
 
-/// Flag for seeds in which older copies replace data directories.
-const OLD_COPIES: &str = "--old-copies";
-
-/// Flag for seeds that test only the progress on slow links.
-const SLOW_LINKS: &str = "--slow-links";
-
 /// Rejects settings that do not fit together, and returns those that have no effect.
 pub(super) fn validate_flags(flags: &SimulationFlags) -> anyhow::Result<Vec<IgnoredSetting>> {
-    if flags.defect().as_deref() == Some(Defect::FixedAppendDeadline.name()) {
+    if flags
+        .defect()
+        .is_some_and(|defect| Scenario::implied_by(&defect).is_some())
+    {
         return Ok(Vec::new());
     }
     let config = flags.with_seed(0);
@@ -93,25 +114,43 @@ pub(crate) fn run(args: SimulateArgs) -> CommandResult {
     run_sweep(&args).map_err(usage_error_unless_unwritable)
 }
 
+/// Returns the scenario that the flags select, and rejects one in which the planted bug cannot show.
+fn choose_scenario(args: &SimulateArgs) -> anyhow::Result<Option<Scenario>> {
+    let selected = args.scenario.selected();
+    let name = args.settings.defect().unwrap_or_default();
+    let implied = Scenario::implied_by(&name);
+
+    match (name.parse().ok(), selected) {
+        (_, Some(selected)) if let Some(implied) = implied.filter(|implied| *implied != selected) => {
+            bail!(
+                "this defect shows only with {}; remove {}",
+                implied.flag(),
+                selected.flag()
+            )
+        }
+        (Some(Defect::OldLeaderBlocksMajority), Some(selected @ (Scenario::OldCopies | Scenario::Restores))) => {
+            bail!(
+                "this defect shows only under partial partitions; remove {}",
+                selected.flag()
+            )
+        }
+        (Some(Defect::DivergedStateKept), _) if selected != Some(Scenario::OldCopies) => bail!(
+            "this defect shows only when data directories are replaced with older copies; add {}",
+            Scenario::OldCopies.flag()
+        ),
+        _ => Ok(selected.or(implied)),
+    }
+}
+
 fn run_sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     // A wrong flag is reported here, once, and not by every job.
     let ignored_flags = validate_flags(&args.settings)?;
 
-    let defect = args.settings.defect().and_then(|name| name.parse().ok());
-    let slow_links = args.slow_links || defect == Some(Defect::FixedAppendDeadline);
-    if slow_links && args.old_copies {
-        bail!("this defect shows only on slow links; remove {OLD_COPIES}");
-    }
-    if args.old_copies && defect == Some(Defect::OldLeaderBlocksMajority) {
-        bail!("this defect shows only under partial partitions; remove {OLD_COPIES}");
-    }
+    let scenario = choose_scenario(args)?;
 
     // With a scenario of its own, there already is a warning for each of them.
-    if !args.old_copies && !slow_links {
+    if scenario.is_none() {
         ignored::warn(&ignored_flags);
-    }
-    if defect == Some(Defect::DivergedStateKept) && !args.old_copies {
-        bail!("this defect shows only when data directories are replaced with older copies; add {OLD_COPIES}");
     }
     let (first, last) = match (args.seeds, args.seed, args.budget) {
         (Some(seeds), _, _) => (seeds.first, seeds.last),
@@ -122,8 +161,7 @@ fn run_sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     let total = (last < u64::MAX).then(|| last - first + 1);
     let mut sweep = Sweep::new(first..=last);
     sweep.flags = args.settings.words();
-    sweep.flags.extend(args.old_copies.then(|| OLD_COPIES.to_owned()));
-    sweep.flags.extend(slow_links.then(|| SLOW_LINKS.to_owned()));
+    sweep.flags.extend(scenario.map(Scenario::flag));
     sweep.allow_untested(&args.coverage);
     sweep.budget = args.budget;
     sweep.fail_fast = args.fail_fast;

@@ -3,14 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
+use tribunal_batch::sweep::Scenario;
 use tribunal_harness::support::grouped;
 use tribunal_harness::support::program::program;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{FailingSeed, SweepSummary};
 use tribunal_reports::plural;
 use tribunal_reports::shell_word;
-
-use super::{OLD_COPIES, SLOW_LINKS};
 
 /// Number of seeds that the last line lists.
 const LISTED_MAX: usize = 20;
@@ -45,9 +44,7 @@ pub(super) fn format_seeds(summary: &SweepSummary, took: Duration, words: &[Stri
         took.as_secs_f64(),
         seeds_per_second(summary, took)
     )];
-    let is_scenario = words
-        .iter()
-        .any(|word| [OLD_COPIES, SLOW_LINKS].contains(&word.as_str()));
+    let is_scenario = Scenario::ALL.iter().any(|scenario| words.contains(&scenario.flag()));
     for (what, seeds) in [("violated", &summary.failing), ("undecided", &summary.undecided)] {
         for failing in seeds {
             let doubt = match failing.confirmed {

@@ -10,6 +10,7 @@ use tribunal_harness::config::settings::{CoverageFlags, SimulationFlags};
 use tribunal_history::Record as _;
 use tribunal_history::report::RunOutcome;
 
+use super::ScenarioFlags;
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
 
@@ -26,12 +27,8 @@ pub(crate) struct WorkerArgs {
     settings: SimulationFlags,
     #[command(flatten)]
     coverage: CoverageFlags,
-    /// Replace the data directories with older copies
-    #[arg(long)]
-    old_copies: bool,
-    /// Test only the progress on slow links
-    #[arg(long)]
-    slow_links: bool,
+    #[command(flatten)]
+    scenario: ScenarioFlags,
 }
 
 /// Runs `tribunal __seeds`.
@@ -45,7 +42,7 @@ pub(crate) fn run(args: WorkerArgs) -> CommandResult {
 
 fn run_requested_seeds(args: &WorkerArgs) -> anyhow::Result<()> {
     let run = args.settings.allowing(&args.coverage);
-    let is_default = !args.old_copies && !args.slow_links && args.settings.words().is_empty();
+    let is_default = args.settings.words().is_empty();
     // Ctrl-C reaches the whole process group, but the sweep decides when its jobs end.
     let interrupted = interrupt::install_flag()?;
     for line in std::io::stdin().lock().lines() {
@@ -53,10 +50,8 @@ fn run_requested_seeds(args: &WorkerArgs) -> anyhow::Result<()> {
         let seed = line.trim().parse().with_context(|| format!("{line:?} is not a seed"))?;
         let defect = args.settings.defect();
         let run_scenario = |scenario: Scenario| scenario.run_seed(seed, defect.as_deref(), args.write.as_deref());
-        let outcome = if args.old_copies {
-            run_scenario(Scenario::OldCopies)?
-        } else if args.slow_links {
-            run_scenario(Scenario::SlowLinks)?
+        let outcome = if let Some(scenario) = args.scenario.selected() {
+            run_scenario(scenario)?
         } else if is_default && seed % SLOW_LINKS_PERIOD == 0 {
             let slow = run_scenario(Scenario::SlowLinks)?;
 

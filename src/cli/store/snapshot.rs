@@ -1,10 +1,11 @@
-//! `tribunal snapshot`: creates a data directory from a saved snapshot, with the flags of `etcdctl snapshot restore`.
+//! `tribunal snapshot`: verifies a saved snapshot, or creates a data directory from it with the flags of
+//! `etcdctl snapshot restore`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
 use clap::{ArgAction, Args, Subcommand};
-use tribunal_store::real::{RestoreConfig, RestoreError, restore};
+use tribunal_store::real::{RestoreConfig, RestoreError, restore, snapshot_status};
 
 use super::node::initial_cluster;
 use crate::cli::exit::{CommandResult, usage_error};
@@ -17,15 +18,20 @@ use tribunal_reports::shell_word;
 pub(crate) enum SnapshotCommand {
     /// Create the data directory of a new cluster member from a snapshot
     ///
-    /// Restore every member from the same file, then start them all with `tribunal node`. The file must come from
-    /// `etcdctl snapshot save`, run against this store or etcd.
+    /// Restore every member from the same file, then start them all with `tribunal node`.
     Restore(RestoreArgs),
+    /// Verify a snapshot, and summarize it
+    Status {
+        /// The snapshot
+        #[arg(value_name = "FILE")]
+        snapshot: PathBuf,
+    },
 }
 
 /// Flags of `tribunal snapshot restore`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// File written by `etcdctl snapshot save`
+    /// File that `etcdctl snapshot save` wrote, from this store or etcd
     #[arg(value_name = "FILE")]
     snapshot: PathBuf,
     /// Name of this member
@@ -34,6 +40,9 @@ pub(crate) struct RestoreArgs {
     /// Data directory, which must be empty or not exist [default: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Separate directory for the write-ahead log
+    #[arg(long, value_name = "DIR")]
+    wal_dir: Option<PathBuf>,
     /// URLs to advertise to other members
     #[arg(
         long,
@@ -61,7 +70,27 @@ pub(crate) struct RestoreArgs {
 
 /// Runs `tribunal snapshot`.
 pub(crate) fn run(verb: SnapshotCommand) -> CommandResult {
-    let SnapshotCommand::Restore(args) = verb;
+    match verb {
+        SnapshotCommand::Restore(args) => run_restore(args),
+        SnapshotCommand::Status { snapshot } => run_status(&snapshot),
+    }
+}
+
+fn run_status(snapshot: &Path) -> CommandResult {
+    let status = snapshot_status(snapshot).map_err(|error| usage_error(anyhow!("{error}")))?;
+    answer!(
+        "{} is intact\nrevision: {}\nkeys: {}\nleases: {}\nbytes: {}\nsha256: {}",
+        snapshot.display(),
+        status.revision,
+        status.keys,
+        status.leases,
+        status.size_bytes,
+        status.hash,
+    );
+    Ok(0)
+}
+
+fn run_restore(args: RestoreArgs) -> CommandResult {
     if args.mark_compacted != (args.bump_revision > 0) {
         return Err(usage_error(anyhow!(
             "--mark-compacted and a --bump-revision above 0 must be given together"
@@ -71,6 +100,7 @@ pub(crate) fn run(verb: SnapshotCommand) -> CommandResult {
     let config = RestoreConfig {
         revision_bump: args.bump_revision,
         data_dir: args.data_dir.unwrap_or_else(|| format!("{}.etcd", args.name).into()),
+        wal_dir: args.wal_dir,
         snapshot: args.snapshot,
         name: args.name,
         advertise_peer_urls: args.initial_advertise_peer_urls,

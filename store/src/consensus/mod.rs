@@ -27,6 +27,8 @@
 //! | Subject | Modules, here or elsewhere in this crate |
 //! |---|---|
 //! | a damaged, wiped or outdated data directory | `folder`, `admission` |
+//! | a restored cluster, and the one that it replaces | `roster`, `boundary`, `foreign` |
+//! | the remaining time of leases | `lease`, `deadlines`, `countdowns` |
 //! | connections between members, and their deadlines | `peer`, `calls`, `shared_calls` |
 //! | users and tokens | `auth`, `users` |
 //! | the quota, and the use of memory and disk | `quota`, `space` |
@@ -57,4 +59,4 @@ pub use storage::log::LogStore;
 pub use storage::machine::Machine;
 pub use storage::restore::restore;
 pub use types::{Member, Reply, Types};
-pub use wire::MAY_ARRIVE_TWICE;
+pub use wire::may_arrive_twice;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::join3;
 use futures_util::lock::Mutex as AsyncMutex;
 use openraft::Raft;
 use openraft::errors::{InitializeError, RaftError};
@@ -25,6 +25,7 @@ use super::cluster::replaced::{cluster_recreated_message, prevailing_member};
 use super::contact::LeaderContact;
 use super::divergence::log_digest::DivergedPeers;
 use super::peer::assembly::MessageAssembler;
+use super::peer::boundary::ClusterBoundary;
 use super::peer::network::Network;
 use super::peer::silence::LeaderSilence;
 use super::raft_config::raft_config;
@@ -93,6 +94,7 @@ pub(super) struct NodeState<E: Env> {
     pub(super) assembly: MessageAssembler,
     /// `None` with a planted defect: the member does not check its directory.
     pub(super) folder: Option<Arc<Folder<E>>>,
+    boundary: Arc<ClusterBoundary<E>>,
     pub(super) gate: AdmissionGate<E>,
     /// Held while the member asks whether a majority confirms its directory.
     pub(super) majority_count: AsyncMutex<()>,
@@ -196,13 +198,17 @@ impl<E: Env> Node<E> {
             let settled = folder.settle(&settings.name, is_new, &others, note).await;
             settled.map_err(start_error)?;
         }
+        let folder = folder.map(Arc::new);
+        let checks_cluster = !settings.defects.contains(&Defect::OldClusterObeyed);
+        let boundary = ClusterBoundary::new(env.clone(), own, folder.clone().filter(|_| checks_cluster));
+        let boundary = Arc::new(boundary);
         if let Some(folder) = folder.as_ref().filter(|_| !is_new && settings.detects_log_loss()) {
             let introduction = HandshakeRequest {
                 member: own.0,
                 instance: folder.instance(),
                 has_begun: true,
             };
-            let answers = handshake_with_all(&env, &others, introduction, settings.election / 4).await;
+            let answers = handshake_with_all(&boundary, &others, introduction, settings.election / 4).await;
 
             // A directory from before a restore may also have a shorter log, but it is no older copy.
             let voters = members.iter().flat_map(|known| known.voter_ids()).collect();
@@ -238,10 +244,10 @@ impl<E: Env> Node<E> {
         if settings.defects.contains(&Defect::OldLeaderBlocksMajority) {
             silence.disable();
         }
-        let folder = folder.map(Arc::new);
         let network = Network {
             env: env.clone(),
             own,
+            boundary: Arc::clone(&boundary),
             reads: Arc::clone(&reads),
             contact: Arc::clone(&contact),
             silence: Arc::clone(&silence),
@@ -288,6 +294,7 @@ impl<E: Env> Node<E> {
                 incoming: AsyncMutex::default(),
                 assembly: MessageAssembler::default(),
                 folder,
+                boundary,
                 gate: AdmissionGate::new(),
                 majority_count: AsyncMutex::default(),
                 diverged,
@@ -310,7 +317,12 @@ impl<E: Env> Node<E> {
         drop(E::Runtime::spawn(node.clone().compare_members_periodically()));
         let keeper = node.clone();
         drop(E::Runtime::spawn(async move {
-            join(keeper.clone().expire_leases(), keeper.free_space()).await;
+            join3(
+                keeper.expire_leases(),
+                keeper.clone().free_space(),
+                keeper.watch_foreign_members(),
+            )
+            .await;
         }));
         Ok(node)
     }
@@ -318,7 +330,7 @@ impl<E: Env> Node<E> {
     /// Lets a new member take part: from here on it makes promises. It founds the cluster, unless it joins one.
     pub(super) async fn begin_participation(&self) -> Result<(), StartError> {
         if let Some(folder) = &self.inner.folder {
-            folder.begin().await?;
+            folder.begin(self.inner.settings.joining.is_none()).await?;
         }
         self.inner.env.record(self.inner.boot.clone());
         drop(E::Runtime::spawn(self.clone().record_roles()));
@@ -389,6 +401,11 @@ impl<E: Env> Node<E> {
 
     pub(super) fn env(&self) -> &E {
         &self.inner.env
+    }
+
+    /// The only way to call other members.
+    pub(super) fn boundary(&self) -> &ClusterBoundary<E> {
+        &self.inner.boundary
     }
 
     pub(super) fn raft(&self) -> &Raft<Types<E>, Machine<E>> {

@@ -11,8 +11,8 @@ struct IgnoredFlagGroup {
 
 const GROUPS: &[IgnoredFlagGroup] = &[
     IgnoredFlagGroup {
-        reason: "the log is in the data directory",
-        with_value: "wal-dir max-wals max-snapshots",
+        reason: "the store keeps only its latest snapshot and the log after it",
+        with_value: "max-wals max-snapshots",
         switches: "",
     },
     IgnoredFlagGroup {
@@ -90,7 +90,7 @@ const GROUPS: &[IgnoredFlagGroup] = &[
     IgnoredFlagGroup {
         // `tribunal node` implements these. Other programs that use the translator may not.
         reason: "this program does not implement it",
-        with_value: "cors max-request-bytes max-txn-ops max-concurrent-streams max-learners grpc-keepalive-interval \
+        with_value: "wal-dir cors max-request-bytes max-txn-ops max-concurrent-streams max-learners grpc-keepalive-interval \
                      grpc-keepalive-timeout",
         switches: "strict-reconfig-check",
     },

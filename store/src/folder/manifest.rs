@@ -5,13 +5,16 @@
 //! is 1 once the member has begun, the length of its name (2 bytes) and the name, then the id and the directory id of
 //! each other known member (8 bytes each), and a crc32c of all that. It is written under a temporary name, synced and
 //! renamed. Version 1 ends after the member's id.
+//!
+//! Version 3 has the roster after the name: its origin, the number of its directories, and each member with its
+//! directory (8 bytes each). It is written only if there is a roster, which an earlier version must not ignore.
 
 use std::collections::BTreeMap;
 
 use tribunal_env::{Disk, DiskFile, OpenMode};
 use tribunal_history::MemberId;
 
-use super::FOLDER;
+use super::{FOLDER, Roster};
 use crate::consensus::Identity;
 use crate::wal::WalError;
 use crate::wal::record::{take, take_u64};
@@ -19,7 +22,9 @@ use crate::wal::record::{take, take_u64};
 /// Path of the file.
 pub const PATH: &str = "member/identity";
 const UNFINISHED: &str = "member/unfinished";
-const MAGIC: [u8; 8] = *b"TRIBMEM\x02";
+const MAGIC: [u8; 7] = *b"TRIBMEM";
+const VERSION_WITHOUT_ROSTER: u8 = 2;
+const VERSION_WITH_ROSTER: u8 = 3;
 /// Version 1 has only magic, cluster, member and checksum.
 const FIRST_VERSION: u8 = 1;
 const FIRST_VERSION_BYTES: usize = 28;
@@ -42,6 +47,8 @@ pub struct Manifest {
     pub has_begun: bool,
     /// The directory ids of the other members, by member.
     pub others: BTreeMap<u64, u64>,
+    /// The identity of the cluster, if it was restored from a snapshot.
+    pub roster: Option<Roster>,
 }
 
 impl Manifest {
@@ -86,6 +93,10 @@ pub async fn save(disk: &impl Disk, manifest: &Manifest) -> Result<(), WalError>
 
 fn encode(manifest: &Manifest) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
+    bytes.push(match manifest.roster {
+        Some(_) => VERSION_WITH_ROSTER,
+        None => VERSION_WITHOUT_ROSTER,
+    });
     bytes.extend_from_slice(&manifest.identity.cluster.to_le_bytes());
     bytes.extend_from_slice(&manifest.identity.member.0.to_le_bytes());
     bytes.extend_from_slice(&manifest.instance.to_le_bytes());
@@ -95,7 +106,12 @@ fn encode(manifest: &Manifest) -> Vec<u8> {
     let name = &manifest.name.as_bytes()[..manifest.name.len().min(usize::from(u16::MAX))];
     bytes.extend_from_slice(&(name.len() as u16).to_le_bytes());
     bytes.extend_from_slice(name);
-    for (member, instance) in &manifest.others {
+    if let Some(roster) = &manifest.roster {
+        bytes.extend_from_slice(&roster.origin.to_le_bytes());
+        bytes.extend_from_slice(&(roster.directories.len() as u64).to_le_bytes());
+    }
+    let founders = manifest.roster.iter().flat_map(|roster| &roster.directories);
+    for (member, instance) in founders.chain(&manifest.others) {
         bytes.extend_from_slice(&member.to_le_bytes());
         bytes.extend_from_slice(&instance.to_le_bytes());
     }
@@ -111,7 +127,7 @@ fn decode(bytes: &[u8]) -> Result<Manifest, WalError> {
         what: "it is not an identity".to_owned(),
     };
     let (content, checksum) = bytes.split_last_chunk::<4>().ok_or_else(damaged)?;
-    if crc32c::crc32c(content) != u32::from_le_bytes(*checksum) || !content.starts_with(&MAGIC[..7]) {
+    if crc32c::crc32c(content) != u32::from_le_bytes(*checksum) || !content.starts_with(&MAGIC) {
         return Err(damaged());
     }
     match content.get(7).copied() {
@@ -119,14 +135,14 @@ fn decode(bytes: &[u8]) -> Result<Manifest, WalError> {
             let mut rest = &content[8..];
             decode_v1(&mut rest).ok_or_else(damaged)
         }
-        Some(version) if version == MAGIC[7] => {
+        Some(version @ (VERSION_WITHOUT_ROSTER | VERSION_WITH_ROSTER)) => {
             let mut rest = &content[8..];
-            decode_v2(&mut rest).ok_or_else(damaged)
+            decode_later_version(&mut rest, version).ok_or_else(damaged)
         }
-        Some(found) if found > MAGIC[7] => Err(WalError::Version {
+        Some(found) if found > VERSION_WITH_ROSTER => Err(WalError::Version {
             path: PATH.to_owned(),
             found,
-            expected: MAGIC[7],
+            expected: VERSION_WITH_ROSTER,
         }),
         _ => Err(damaged()),
     }
@@ -143,10 +159,11 @@ fn decode_v1(rest: &mut &[u8]) -> Option<Manifest> {
         note: 0,
         has_begun: false,
         others: BTreeMap::new(),
+        roster: None,
     })
 }
 
-fn decode_v2(rest: &mut &[u8]) -> Option<Manifest> {
+fn decode_later_version(rest: &mut &[u8], version: u8) -> Option<Manifest> {
     let mut manifest = decode_v1(rest)?;
     manifest.instance = take_u64(rest).filter(|instance| *instance != 0)?;
     manifest.note = take_u64(rest)?;
@@ -159,6 +176,12 @@ fn decode_v2(rest: &mut &[u8]) -> Option<Manifest> {
     let (name, others) = rest.split_at_checked(length)?;
     manifest.name = String::from_utf8_lossy(name).into_owned();
     *rest = others;
+    if version == VERSION_WITH_ROSTER {
+        let origin = take_u64(rest)?;
+        let directories = (0..take_u64(rest)?).map(|_| take_u64(rest).zip(take_u64(rest)));
+        let directories = directories.collect::<Option<_>>()?;
+        manifest.roster = Some(Roster { origin, directories });
+    }
     while !rest.is_empty() {
         manifest.others.insert(take_u64(rest)?, take_u64(rest)?);
     }
@@ -176,21 +199,29 @@ mod tests {
 
     #[test]
     fn manifest_round_trips_and_rejects_corruption() {
-        let manifest = Manifest {
-            identity: IDENTITY,
-            name: "nœud".to_owned(),
-            instance: 3,
-            note: 9,
-            has_begun: true,
-            others: [(1, 10), (2, 20)].into(),
+        let roster = Roster {
+            origin: 5,
+            directories: [(1, 10), (3, 30)].into(),
         };
-        let bytes = encode(&manifest);
-        assert_eq!(decode(&bytes).expect("reads back"), manifest);
-        for at in 0..bytes.len() {
-            let mut damaged = bytes.clone();
-            damaged[at] ^= 2;
-            assert!(decode(&damaged).is_err(), "byte {at}");
-            assert!(decode(&bytes[..at]).is_err(), "cut at {at}");
+        for (roster, version) in [(None, 2), (Some(roster), 3)] {
+            let manifest = Manifest {
+                identity: IDENTITY,
+                name: "nœud".to_owned(),
+                instance: 3,
+                note: 9,
+                has_begun: true,
+                others: [(1, 10), (2, 20)].into(),
+                roster,
+            };
+            let bytes = encode(&manifest);
+            assert_eq!(bytes[7], version);
+            assert_eq!(decode(&bytes).expect("reads back"), manifest);
+            for at in 0..bytes.len() {
+                let mut damaged = bytes.clone();
+                damaged[at] ^= 2;
+                assert!(decode(&damaged).is_err(), "byte {at}");
+                assert!(decode(&bytes[..at]).is_err(), "cut at {at}");
+            }
         }
     }
 

@@ -8,7 +8,8 @@
 //!
 //! An empty directory proves nothing, so the other members are asked (`cluster::admission`). They know a directory by
 //! an id that is drawn when it is created: the same member with another directory has lost the previous one. The id is
-//! in the manifest, together with those of the other members' directories.
+//! in the manifest, together with those of the other members' directories. That of a restored cluster also has a
+//! [`Roster`].
 //!
 //! A directory of an earlier version has no watermark; it gets one when it is opened.
 //!
@@ -18,10 +19,11 @@
 //! the next start: the watermark may have lost its last notes.
 
 pub mod manifest;
+mod roster;
 pub mod watermark;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use openraft_rt::{AsyncRuntime, Mutex as _};
 use rand_chacha::rand_core::Rng as _;
@@ -32,6 +34,7 @@ use crate::consensus::Identity;
 use crate::wal::WalError;
 use crate::wal::snapshot::UNFINISHED;
 use manifest::Manifest;
+pub use roster::Roster;
 pub(crate) use watermark::DurablePoint;
 pub use watermark::Watermark;
 
@@ -73,6 +76,10 @@ pub struct Folder<E: Env> {
     /// True if the member had begun when the directory was opened.
     had_begun: bool,
     manifest: <E::Runtime as AsyncRuntime>::Mutex<Manifest>,
+    /// The manifest's roster, which every call reads without waiting for the disk.
+    roster: Mutex<Option<Arc<Roster>>>,
+    /// The members that this one has met, for the same purpose.
+    met: Mutex<BTreeSet<u64>>,
     /// Directories, by member and id, that had not begun when this process first heard of them.
     new: Mutex<BTreeSet<(u64, u64)>>,
 }
@@ -97,7 +104,7 @@ impl<E: Env> Folder<E> {
         let is_used = watermark.is_some()
             || has_file(env, "wal", |name| name.ends_with(".wal")).await?
             || has_file(env, "snap", is_snapshot).await?;
-        let manifest = match found {
+        let mut manifest = match found {
             None if is_used => return Err(DirectoryFault::Missing { path: manifest::PATH }.into()),
             // The cluster's id follows from the flags, which may change; the member's does not.
             Some(manifest) if manifest.identity.member == own.member => {
@@ -132,15 +139,20 @@ impl<E: Env> Folder<E> {
                     note: 0,
                     has_begun: false,
                     others: BTreeMap::new(),
+                    roster: None,
                 };
                 manifest::save(env.disk(), &new).await?;
                 new
             }
         };
+        // A member belongs to a cluster only once it has begun.
+        manifest.roster.take_if(|_| !manifest.has_begun);
         let folder = Self {
             env: env.clone(),
             instance: manifest.instance,
             had_begun: manifest.has_begun,
+            met: Mutex::new(manifest.others.keys().copied().collect()),
+            roster: Mutex::new(manifest.roster.clone().map(Arc::new)),
             manifest: <E::Runtime as AsyncRuntime>::Mutex::new(manifest),
             new: Mutex::default(),
         };
@@ -180,6 +192,7 @@ impl<E: Env> Folder<E> {
             name.clone_into(&mut manifest.name);
             manifest.has_begun = true;
             manifest.others = members.iter().map(|member| (*member, 0)).collect();
+            self.lock_met().extend(members);
         }
         if !manifest.has_begun {
             return Err(DirectoryFault::OldManifest.into());
@@ -192,16 +205,55 @@ impl<E: Env> Folder<E> {
     }
 
     /// Notes that the member begins: from now on it may make promises. Durable when it returns.
-    pub async fn begin(&self) -> Result<(), WalError> {
+    pub async fn begin(&self, is_founder: bool) -> Result<(), WalError> {
         let mut manifest = self.manifest.lock().await;
         if manifest.has_begun {
             return Ok(());
         }
         let mut next = manifest.clone();
         next.has_begun = true;
+        if let Some(roster) = next.roster.as_mut().filter(|_| is_founder) {
+            roster.directories.insert(next.identity.member.0, next.instance);
+        }
+        self.replace_manifest(&mut manifest, next).await
+    }
+
+    /// Returns the roster, if the member belongs to a restored cluster.
+    pub(crate) fn roster(&self) -> Option<Arc<Roster>> {
+        self.lock_roster().clone()
+    }
+
+    /// Returns true if `other` describes this member's cluster, and then adds it to the roster; durable when it returns.
+    /// A member that has not begun, and has no roster yet, adopts it.
+    pub(crate) async fn accept_roster(&self, other: &Roster) -> Result<bool, WalError> {
+        if self.roster().is_some_and(|own| own.includes(other)) {
+            return Ok(true);
+        }
+
+        let mut manifest = self.manifest.lock().await;
+        let mut next = manifest.clone();
+        match &mut next.roster {
+            Some(own) if own.conflicts_with(other) => return Ok(false),
+            Some(own) => own.directories.extend(&other.directories),
+            None if manifest.has_begun => return Ok(false),
+            None => next.roster = Some(other.clone()),
+        }
+        if next != *manifest {
+            self.replace_manifest(&mut manifest, next).await?;
+        }
+        Ok(true)
+    }
+
+    async fn replace_manifest(&self, current: &mut Manifest, next: Manifest) -> Result<(), WalError> {
         manifest::save(self.env.disk(), &next).await?;
-        *manifest = next;
+        *self.lock_roster() = next.roster.clone().map(Arc::new);
+        self.lock_met().extend(next.others.keys());
+        *current = next;
         Ok(())
+    }
+
+    fn lock_roster(&self) -> MutexGuard<'_, Option<Arc<Roster>>> {
+        self.roster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns true if a member has begun with another directory than the one with which it had begun before. A known
@@ -215,6 +267,20 @@ impl<E: Env> Folder<E> {
             && known.is_some_and(|known| {
                 *known != instance && !self.lock_new_peer_directories().contains(&(member, *known))
             })
+    }
+
+    /// Returns true if a handshake has shown that a member belongs to this cluster.
+    pub(crate) fn has_met(&self, member: u64) -> bool {
+        self.lock_met().contains(&member)
+    }
+
+    /// Counts a member as met, although its version cannot name its directory.
+    pub(crate) fn assume_met(&self, member: u64) {
+        self.lock_met().insert(member);
+    }
+
+    fn lock_met(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.met.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the directory that is known of another member.
@@ -237,8 +303,7 @@ impl<E: Env> Folder<E> {
         }
         let mut next = manifest.clone();
         next.others.insert(member, instance);
-        manifest::save(self.env.disk(), &next).await?;
-        *manifest = next;
+        self.replace_manifest(&mut manifest, next).await?;
         if !has_begun {
             self.lock_new_peer_directories().insert((member, instance));
         }

@@ -18,7 +18,7 @@ use tribunal_env::{Disk, DiskFile, Env, OpenMode};
 use super::FOLDER;
 use crate::wal::WalError;
 
-pub(super) const PATH: &str = "member/watermark";
+pub(crate) const PATH: &str = "member/watermark";
 const UNFINISHED: &str = "member/unfinished-watermark";
 const MAGIC: [u8; 8] = *b"TRIBWMK\x01";
 const SLOT_BYTES: usize = 40;

@@ -8,6 +8,7 @@ use super::compactor::Retention;
 use super::credentials::BCRYPT_COST;
 use super::tls::{TlsError, TlsFiles, TlsPolicy};
 use super::token_kind::TokenKind;
+use super::wal_dir::WalDirError;
 use crate::api::TOKEN_TTL;
 use crate::consensus::{ENTRIES_KEPT, QUOTA_BYTES, StartError};
 use crate::defect::Defects;
@@ -31,6 +32,8 @@ pub struct NodeConfig {
     pub name: String,
     /// The directory of the member's data.
     pub data_dir: PathBuf,
+    /// The directory of the log; `None` for `wal` in the data directory.
+    pub wal_dir: Option<PathBuf>,
     /// URLs on which it listens for clients.
     pub listen_client_urls: Vec<String>,
     /// URLs that clients are told to use.
@@ -117,6 +120,7 @@ impl NodeConfig {
         Self {
             name: name.to_owned(),
             data_dir,
+            wal_dir: None,
             listen_client_urls: client_urls.clone(),
             advertise_client_urls: client_urls,
             listen_peer_urls: peer_urls.clone(),
@@ -201,6 +205,14 @@ pub enum NodeError {
     DataDirLocked {
         /// The directory.
         path: PathBuf,
+    },
+    /// The separate directory of the log cannot be used.
+    #[error("cannot use --wal-dir {}: {source}", path.display())]
+    WalDir {
+        /// The directory.
+        path: PathBuf,
+        /// The cause.
+        source: WalDirError,
     },
     /// The evidence file cannot be created.
     #[error("cannot create the file of evidence {}: {source}", path.display())]

@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 use tribunal_env::{Disk, DiskFile, OpenMode};
 
 use super::config::DiskKind;
+use super::layout::Layout;
 use super::metrics::DiskMetrics;
 use super::privacy;
 use super::sync_thread::SyncThread;
@@ -38,12 +39,16 @@ pub enum AnyFile {
 impl AnyDisk {
     /// Creates a disk of this kind in `root`, which must exist.
     pub fn new(kind: DiskKind, root: PathBuf) -> Self {
+        Self::with_layout(kind, Layout::new(root, None))
+    }
+
+    pub(super) fn with_layout(kind: DiskKind, layout: Layout) -> Self {
         match kind {
             DiskKind::Real => Self::Real(RealDisk {
-                root,
+                layout,
                 metrics: DiskMetrics::new(),
             }),
-            DiskKind::Volatile => Self::Volatile(VolatileDisk::new(root)),
+            DiskKind::Volatile => Self::Volatile(VolatileDisk::new(layout)),
         }
     }
 
@@ -68,7 +73,7 @@ impl Disk for AnyDisk {
 
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         match self {
-            Self::Real(disk) => fs::rename(disk.root.join(from), disk.root.join(to)),
+            Self::Real(disk) => fs::rename(disk.layout.resolve(from), disk.layout.resolve(to)),
             Self::Volatile(disk) => disk.rename(from, to),
         }
     }
@@ -76,7 +81,7 @@ impl Disk for AnyDisk {
     async fn remove(&self, path: &str) -> io::Result<()> {
         match self {
             Self::Real(disk) => {
-                let path = disk.root.join(path);
+                let path = disk.layout.resolve(path);
                 run_blocking(move || fs::remove_file(path)).await
             }
             Self::Volatile(disk) => disk.remove(path),
@@ -86,11 +91,11 @@ impl Disk for AnyDisk {
     async fn create_dir(&self, path: &str) -> io::Result<()> {
         match self {
             Self::Real(disk) => {
-                privacy::create_dir(&disk.root.join(path))?;
+                privacy::create_dir(&disk.layout.resolve(path))?;
 
                 // A killed process may have left names in it that are not durable, and a start relies on what it sees.
-                File::open(disk.root.join(path))?.sync_all()?;
-                File::open(&disk.root)?.sync_all()
+                File::open(disk.layout.resolve(path))?.sync_all()?;
+                File::open(disk.layout.root())?.sync_all()
             }
             Self::Volatile(disk) => disk.create_dir(path),
         }
@@ -98,7 +103,7 @@ impl Disk for AnyDisk {
 
     async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
         match self {
-            Self::Real(disk) => list_file_names(&disk.root.join(folder)),
+            Self::Real(disk) => list_file_names(&disk.layout.resolve(folder)),
             Self::Volatile(disk) => disk.list(folder),
         }
     }
@@ -106,7 +111,7 @@ impl Disk for AnyDisk {
     async fn sync_dir(&self, folder: &str) -> io::Result<()> {
         match self {
             Self::Real(disk) => {
-                let folder = File::open(disk.root.join(folder))?;
+                let folder = File::open(disk.layout.resolve(folder))?;
                 run_blocking(move || folder.sync_all()).await
             }
             Self::Volatile(disk) => disk.sync_dir(folder),
@@ -116,7 +121,7 @@ impl Disk for AnyDisk {
     fn available_bytes(&self, folder: &str) -> Option<u64> {
         let Self::Real(disk) = self else { return None };
         // Some file systems report no sizes at all.
-        let sizes = statvfs(&disk.root.join(folder))
+        let sizes = statvfs(&disk.layout.resolve(folder))
             .ok()
             .filter(|sizes| sizes.blocks() > 0)?;
         u64::try_from(u128::from(sizes.blocks_available()) * u128::from(sizes.fragment_size())).ok()
@@ -163,7 +168,7 @@ impl DiskFile for AnyFile {
 /// Files of the system; data are durable once `fdatasync` has returned.
 #[derive(Clone)]
 pub struct RealDisk {
-    root: PathBuf,
+    layout: Layout,
     metrics: DiskMetrics,
 }
 
@@ -180,7 +185,7 @@ impl RealDisk {
                 options.write(true).create_new(true).mode(privacy::FILE_MODE);
             }
         }
-        let file = Arc::new(options.open(self.root.join(path))?);
+        let file = Arc::new(options.open(self.layout.resolve(path))?);
         Ok(RealFile {
             file: Some(file),
             sync_thread: SyncThread::new(self.metrics.histogram_for_file(path)),

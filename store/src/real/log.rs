@@ -5,9 +5,10 @@
 
 use std::collections::HashMap;
 use std::fmt::{self, Write as _};
-use std::fs::OpenOptions;
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -135,11 +136,7 @@ impl Logging {
                 outputs.push(Box::new(io::stdout()));
                 continue;
             }
-            let file = OpenOptions::new()
-                .append(true)
-                .create(true)
-                .mode(privacy::FILE_MODE)
-                .open(output);
+            let file = LogFile::open(output.into());
             let named =
                 |error: io::Error| io::Error::new(error.kind(), format!("cannot open the log file {output}: {error}"));
             outputs.push(Box::new(file.map_err(named)?));
@@ -173,6 +170,37 @@ impl Logging {
 
 fn is_stderr(output: &str) -> bool {
     matches!(output, "stderr" | "default" | "systemd/journal" | "")
+}
+
+/// A file that is opened again once its path names another file, or none, so that a tool can rotate it.
+struct LogFile {
+    path: PathBuf,
+    file: File,
+    inode: u64,
+}
+
+impl LogFile {
+    fn open(path: PathBuf) -> io::Result<Self> {
+        let mut options = OpenOptions::new();
+        let file = options.append(true).create(true).mode(privacy::FILE_MODE).open(&path)?;
+        let inode = file.metadata()?.ino();
+        Ok(Self { path, file, inode })
+    }
+}
+
+impl Write for LogFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let is_current = fs::metadata(&self.path).is_ok_and(|named| named.ino() == self.inode);
+        // If no new file can be opened, the old one is better than none.
+        if !is_current && let Ok(reopened) = Self::open(self.path.clone()) {
+            *self = reopened;
+        }
+        self.file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
 }
 
 /// Writes each event as a line.
@@ -292,7 +320,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let logging = logging.outputs(vec![file.path().display().to_string()]);
         tracing::subscriber::with_default(logging.subscriber().expect("opens"), emit);
-        let text = std::fs::read_to_string(file.path()).expect("reads");
+        let text = fs::read_to_string(file.path()).expect("reads");
         text.lines().map(str::to_owned).collect()
     }
 
@@ -317,6 +345,20 @@ mod tests {
             assert_eq!((lines.len(), evaluated), (expected, expected), "{level}: {lines:?}");
         }
         assert!("loud".parse::<LogLevel>().is_err());
+    }
+
+    #[test]
+    fn renamed_log_file_is_created_again() {
+        let rotated = tempfile::NamedTempFile::new().expect("a file");
+        let path = rotated.path().with_extension("log");
+        let mut file = LogFile::open(path.clone()).expect("opens");
+        file.write_all(b"before").expect("written");
+        fs::rename(&path, rotated.path()).expect("renamed");
+        file.write_all(b"after").expect("written");
+
+        assert_eq!(fs::read(rotated.path()).expect("reads"), b"before");
+        assert_eq!(fs::read(&path).expect("reads"), b"after");
+        fs::remove_file(path).expect("removed");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Restores a data directory from a file that `etcdctl snapshot save` wrote, with this store or etcd.
+//! Verifies a file that `etcdctl snapshot save` wrote, with this store or etcd, and restores a data directory from it.
 //!
 //! The file is a database and its sha256. A database that was copied from a data directory of etcd has no hash.
 //!
@@ -16,8 +16,10 @@ use tribunal_history::Revision;
 use super::config::{DiskKind, NodeError};
 use super::disk::AnyDisk;
 use super::env::RealEnv;
+use super::layout::Layout;
 use super::run::lock_data_dir;
 use super::transport::GrpcTransport;
+use super::wal_dir;
 use crate::bolt::ReadAt;
 use crate::consensus::{Identity, Peer, restore as restore_state};
 use crate::folder::OpenError;
@@ -39,6 +41,8 @@ pub struct RestoreConfig {
     pub snapshot: PathBuf,
     /// The directory of the member's data. It must be empty, or not exist.
     pub data_dir: PathBuf,
+    /// The directory of the log, which must not hold one yet; `None` for `wal` in the data directory.
+    pub wal_dir: Option<PathBuf>,
     /// The member's name.
     pub name: String,
     /// URLs that other members are told to use.
@@ -63,6 +67,21 @@ pub struct Restored {
     pub keys: u64,
 }
 
+/// The content of a verified snapshot file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SnapshotStatus {
+    /// The SHA-256 of the database, in hexadecimal.
+    pub hash: String,
+    /// The newest revision.
+    pub revision: Revision,
+    /// Number of keys at that revision.
+    pub keys: u64,
+    /// Number of leases.
+    pub leases: u64,
+    /// Size of the file.
+    pub size_bytes: u64,
+}
+
 /// An error that prevents a restore.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
@@ -77,7 +96,7 @@ pub enum RestoreError {
     /// The file has no hash at its end.
     #[error(
         "{} has no hash at its end: it is cut, or was copied from a data folder and not saved by `etcdctl snapshot save`. If \
-         you know that it is whole, add `--skip-hash-check`",
+         you know that it is whole, restore it with `--skip-hash-check`",
         path.display()
     )]
     NoHash {
@@ -142,7 +161,11 @@ pub async fn restore(config: &RestoreConfig) -> Result<Restored, RestoreError> {
         let path = config.data_dir.clone();
         return Err(RestoreError::NotEmpty { path });
     }
-    let mut state = load_snapshot(&config.snapshot, config.skips_hash_check)?;
+    let database = Database::open(&config.snapshot)?;
+    if !config.skips_hash_check {
+        database.verify_hash()?;
+    }
+    let mut state = database.load()?;
     if config.revision_bump > 0 {
         state.bump_revision(config.revision_bump);
     }
@@ -150,19 +173,41 @@ pub async fn restore(config: &RestoreConfig) -> Result<Restored, RestoreError> {
         revision: state.revision(),
         keys: state.count_keys(),
     };
+    // First, so that a log of the old cluster is reported while the data directory is still empty.
+    let wal_lock = wal_dir::prepare(&config.data_dir, config.wal_dir.as_deref())?;
     let locks = lock_data_dir(&config.data_dir)?;
     let own = Identity::of_founder(&peers, index, &config.cluster_token).member;
-    let disk = AnyDisk::new(DiskKind::Real, config.data_dir.clone());
+    let layout = Layout::new(config.data_dir.clone(), config.wal_dir.clone());
+    let disk = AnyDisk::with_layout(DiskKind::Real, layout);
     // The transport is never used.
     let transport = GrpcTransport::start(own, 0, [], Duration::from_secs(1), None);
     let env = RealEnv::new(disk, transport, None, None, 0);
     let made = restore_state(&env, &peers, index, &config.cluster_token, state).await;
-    drop(locks);
+    drop((locks, wal_lock));
     made.map_err(|source| RestoreError::Write {
         path: config.data_dir.clone(),
         source,
     })?;
     Ok(restored)
+}
+
+/// Verifies the hash of a snapshot file, and loads it as a restore would.
+///
+/// # Errors
+/// The snapshot is truncated or damaged, or holds data that this store does not support.
+pub fn snapshot_status(path: &Path) -> Result<SnapshotStatus, RestoreError> {
+    let database = Database::open(path)?;
+    let hash = database.verify_hash()?;
+    let size_bytes = database.length + HASH_BYTES;
+
+    let state = database.load()?;
+    Ok(SnapshotStatus {
+        hash,
+        revision: state.revision(),
+        keys: state.count_keys(),
+        leases: state.leases().count() as u64,
+        size_bytes,
+    })
 }
 
 /// Returns the members of the new cluster, and the index of this one.
@@ -184,44 +229,50 @@ fn initial_peers(config: &RestoreConfig) -> Result<(Vec<Peer>, usize), RestoreEr
     Ok((peers.collect(), index))
 }
 
-fn load_snapshot(path: &Path, skips_hash_check: bool) -> Result<Kv, RestoreError> {
-    let unreadable = |source: io::Error| RestoreError::Read {
-        path: path.to_owned(),
-        source,
-    };
-    let file = File::open(path).map_err(unreadable)?;
-    let length = file.metadata().map_err(unreadable)?.len();
-    let has_hash = length % BLOCK_BYTES == HASH_BYTES;
-    let database = Database {
-        length: if has_hash { length - HASH_BYTES } else { length },
-        file,
-    };
-    if !skips_hash_check {
-        if !has_hash {
-            return Err(RestoreError::NoHash { path: path.to_owned() });
-        }
-        let (expected, found) = database.stored_and_actual_hashes().map_err(unreadable)?;
-        if expected != found {
-            return Err(RestoreError::Damaged {
-                path: path.to_owned(),
-                expected,
-                found,
-            });
-        }
-    }
-    Kv::from_etcd(database).map_err(|source| RestoreError::Content {
-        path: path.to_owned(),
-        source,
-    })
-}
-
 /// The database in a file, without the hash.
 struct Database {
+    path: PathBuf,
     file: File,
     length: u64,
+    has_hash: bool,
 }
 
 impl Database {
+    fn open(path: &Path) -> Result<Self, RestoreError> {
+        let path = path.to_owned();
+        let opened = File::open(&path).and_then(|file| Ok((file.metadata()?.len(), file)));
+        let (length, file) = match opened {
+            Ok(opened) => opened,
+            Err(source) => return Err(RestoreError::Read { path, source }),
+        };
+
+        let has_hash = length % BLOCK_BYTES == HASH_BYTES;
+        Ok(Self {
+            path,
+            file,
+            length: if has_hash { length - HASH_BYTES } else { length },
+            has_hash,
+        })
+    }
+
+    /// Returns the hash of the database, if it is the one at the end of the file.
+    fn verify_hash(&self) -> Result<String, RestoreError> {
+        let path = self.path.clone();
+        if !self.has_hash {
+            return Err(RestoreError::NoHash { path });
+        }
+        match self.stored_and_actual_hashes() {
+            Ok((expected, found)) if expected == found => Ok(found),
+            Ok((expected, found)) => Err(RestoreError::Damaged { path, expected, found }),
+            Err(source) => Err(RestoreError::Read { path, source }),
+        }
+    }
+
+    fn load(self) -> Result<Kv, RestoreError> {
+        let path = self.path.clone();
+        Kv::from_etcd(self).map_err(|source| RestoreError::Content { path, source })
+    }
+
     /// Returns the hash after the database, and the actual one.
     fn stored_and_actual_hashes(&self) -> io::Result<(String, String)> {
         let mut hash = Sha256::new();

@@ -22,6 +22,7 @@ use super::disk::AnyDisk;
 use super::env::RealEnv;
 use super::etcd_data;
 use super::evidence::EvidenceFile;
+use super::layout::Layout;
 use super::listener::{Listener, socket_path};
 use super::metrics;
 use super::monitor::{report_peer_urls, report_quorum};
@@ -30,6 +31,7 @@ use super::server::serve_peers_with;
 use super::systemd;
 use super::tls::{Acceptor, Side, TlsDialer, TlsFiles};
 use super::transport::{GrpcTransport, PeerAddresses, request_join};
+use super::wal_dir;
 use crate::api::{self, ApiSettings, UserSettings};
 use crate::consensus::wire::JoinResponse;
 use crate::consensus::{Identity, Node, NodeSettings, Peer, PeerHandler, REMOVED};
@@ -81,6 +83,7 @@ async fn serve_until(
 ) -> Result<(), NodeError> {
     etcd_data::reject_etcd_directory(&config)?;
     let locks = lock_data_dir(&config.data_dir)?;
+    let wal_lock = wal_dir::prepare(&config.data_dir, config.wal_dir.as_deref())?;
     let tls = MemberTls::open(&config)?;
     // Members connect to each other only over TCP.
     if let Some(url) = config.listen_peer_urls.iter().find(|url| socket_path(url).is_some()) {
@@ -103,7 +106,8 @@ async fn serve_until(
             source,
         })?),
     };
-    let disk = AnyDisk::new(config.disk, config.data_dir.clone());
+    let layout = Layout::new(config.data_dir.clone(), config.wal_dir.clone());
+    let disk = AnyDisk::with_layout(config.disk, layout);
     let Some((identity, neighbours)) = resolve_identity(&config, &disk, tls.dialer.as_ref(), shutdown.as_mut()).await?
     else {
         return Ok(());
@@ -227,7 +231,7 @@ async fn serve_until(
     }
     servers.shutdown().await;
     node.stop().await;
-    drop(locks);
+    drop((locks, wal_lock));
     ended
 }
 
@@ -258,12 +262,14 @@ async fn report_readiness(
             if failures.is_power_of_two() {
                 // With no status to ask, these fields are how an operator finds the survivor with the most data.
                 let last = node.log_end();
+                let advice = node.describe_foreign_members().unwrap_or_else(|| {
+                    "if a majority is permanently lost, restart one member with --force-new-cluster".to_owned()
+                });
                 tracing::warn!(
                     last_term = last.map(|last| last.term.0),
                     last_index = last.map(|last| last.index.0),
                     %error,
-                    "not serving clients until this member has caught up with a leader; if a majority is permanently \
-                     lost, restart one member with --force-new-cluster"
+                    "not serving clients until this member has caught up with a leader; {advice}"
                 );
             }
             tokio::time::sleep(JOIN_PAUSE).await;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
-use tribunal_env::CallError;
+use tribunal_env::{CallError, Method};
 
 /// Maximum time that a slow call delays the next one.
 const DELAY_MAX: Duration = Duration::from_millis(50);
@@ -17,6 +17,7 @@ const DELAY_MAX: Duration = Duration::from_millis(50);
 type CallResult = Result<Bytes, CallError>;
 
 struct WaitingCaller {
+    method: Method,
     body: Bytes,
     deadline: Instant,
     response: oneshot::Sender<CallResult>,
@@ -35,10 +36,11 @@ impl SharedCalls {
     }
 
     /// Returns the result of a call that is made after this function is first polled.
-    pub(super) async fn call(&self, body: Bytes, within: Duration) -> CallResult {
+    pub(super) async fn call(&self, method: Method, body: Bytes, within: Duration) -> CallResult {
         let (response, result) = oneshot::channel();
         let deadline = Instant::now() + within;
         let caller = WaitingCaller {
+            method,
             body,
             deadline,
             response,
@@ -55,7 +57,7 @@ impl SharedCalls {
 
 impl CallerQueue {
     /// Makes the calls with `call`, until the handle is dropped.
-    pub(super) async fn serve<F>(mut self, call: impl Fn(Bytes, Duration) -> F)
+    pub(super) async fn serve<F>(mut self, call: impl Fn(Method, Bytes, Duration) -> F)
     where
         F: Future<Output = CallResult> + Send + 'static,
     {
@@ -67,7 +69,7 @@ impl CallerQueue {
                 return;
             };
             let within = latest.deadline.saturating_duration_since(Instant::now());
-            let result = call(latest.body.clone(), within);
+            let result = call(latest.method, latest.body.clone(), within);
             let task = tokio::spawn(async move {
                 let result = result.await;
                 for caller in callers {
@@ -93,7 +95,7 @@ mod tests {
     async fn call_times(duration: u64, callers: &[(u64, u64)]) -> Vec<Option<u8>> {
         let (calls, queue) = SharedCalls::new();
         let began = Instant::now();
-        tokio::spawn(queue.serve(move |_, within| async move {
+        tokio::spawn(queue.serve(move |_, _, within| async move {
             let made = began.elapsed().as_millis() as u8;
             let response = timeout(within, sleep(Duration::from_millis(duration))).await;
             response.map_err(|_| CallError::TimedOut(String::new()))?;
@@ -101,7 +103,7 @@ mod tests {
         }));
         let run = async |&(arrival, within): &(u64, u64)| {
             sleep(Duration::from_millis(arrival)).await;
-            let result = calls.call(Bytes::new(), Duration::from_millis(within)).await;
+            let result = calls.call("method", Bytes::new(), Duration::from_millis(within)).await;
             result.ok().map(|made| made[0])
         };
         join_all(callers.iter().map(run)).await

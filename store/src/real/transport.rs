@@ -273,10 +273,10 @@ impl Transport for GrpcTransport {
 
     async fn call(&self, to: MemberId, method: Method, body: Bytes, within: Duration) -> Result<Bytes, CallError> {
         let peer = self.peer(to)?;
-        match method {
-            wire::READ_INDEX => peer.read_index_calls.call(body, within).await,
-            _ => self.own.send_with_metrics(&peer, method, body, within).await,
+        if method == wire::READ_INDEX || method == wire::restored_method(wire::READ_INDEX) {
+            return peer.read_index_calls.call(method, body, within).await;
         }
+        self.own.send_with_metrics(&peer, method, body, within).await
     }
 
     /// Starts to connect at once.
@@ -522,10 +522,10 @@ fn link_closed_error() -> CallError {
 /// Runs the background work for a member until its link is closed.
 async fn serve_peer(own: Arc<LocalMember>, peer: Arc<Peer>, readers: CallerQueue) {
     let connecting = tokio::spawn(keep_connected(Arc::clone(&own), Arc::clone(&peer)));
-    let ask_read_index = |body, within| {
+    let ask_read_index = |method, body, within| {
         let own = Arc::clone(&own);
         let peer = Arc::clone(&peer);
-        async move { own.send_with_metrics(&peer, wire::READ_INDEX, body, within).await }
+        async move { own.send_with_metrics(&peer, method, body, within).await }
     };
     tokio::select! {
         _ = connecting => {}

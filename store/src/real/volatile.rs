@@ -19,6 +19,7 @@ use bytes::Bytes;
 use tribunal_env::OpenMode;
 
 use super::disk::{list_file_names, read_at};
+use super::layout::Layout;
 use super::privacy;
 
 /// Prefix of a file that is being added to its directory; leftovers of a killed process are removed.
@@ -27,7 +28,7 @@ const UNFINISHED: &str = ".unfinished-";
 /// The disk; clones share it.
 #[derive(Clone)]
 pub struct VolatileDisk {
-    root: PathBuf,
+    layout: Layout,
     folders: Arc<Mutex<BTreeMap<String, DirectoryState>>>,
 }
 
@@ -72,15 +73,15 @@ enum UnsyncedChange {
 }
 
 impl VolatileDisk {
-    pub(super) fn new(root: PathBuf) -> Self {
+    pub(super) fn new(layout: Layout) -> Self {
         Self {
-            root,
+            layout,
             folders: Arc::default(),
         }
     }
 
     pub(super) fn create_dir(&self, path: &str) -> io::Result<()> {
-        privacy::create_dir(&self.root.join(path))
+        privacy::create_dir(&self.layout.resolve(path))
     }
 
     pub(super) fn open(&self, path: &str, mode: OpenMode) -> io::Result<VolatileFile> {
@@ -164,7 +165,7 @@ impl VolatileDisk {
         name: &str,
         work: impl FnOnce(&mut DirectoryState, &Path) -> io::Result<T>,
     ) -> io::Result<T> {
-        let path = self.root.join(name);
+        let path = self.layout.resolve(name);
         let mut folders = self.folders.lock().unwrap_or_else(PoisonError::into_inner);
         if !folders.contains_key(name) {
             folders.insert(name.to_owned(), DirectoryState::read(&path)?);
@@ -394,7 +395,7 @@ mod tests {
     fn only_what_was_synced_reaches_the_file_system() {
         let root = tempfile::tempdir().expect("a folder");
         let on_disk = || contents(&root.path().join("d"));
-        let disk = VolatileDisk::new(root.path().to_owned());
+        let disk = VolatileDisk::new(Layout::new(root.path().to_owned(), None));
         disk.create_dir("d").expect("creates");
         let file = disk.open("d/a", OpenMode::Create).expect("creates");
         file.write_at(2, Bytes::from_static(b"xy")).expect("writes");
@@ -421,7 +422,7 @@ mod tests {
     #[test]
     fn reopened_disk_has_only_synced_data() {
         let root = tempfile::tempdir().expect("a folder");
-        let first = VolatileDisk::new(root.path().to_owned());
+        let first = VolatileDisk::new(Layout::new(root.path().to_owned(), None));
         first.create_dir("d").expect("creates");
         let file = first.open("d/a", OpenMode::Create).expect("creates");
         file.write_at(0, Bytes::from_static(b"kept")).expect("writes");
@@ -430,7 +431,7 @@ mod tests {
         file.write_at(0, Bytes::from_static(b"lost")).expect("writes");
         first.open("d/new", OpenMode::Create).expect("creates");
         first.remove("d/a").expect("removes");
-        let second = VolatileDisk::new(root.path().to_owned());
+        let second = VolatileDisk::new(Layout::new(root.path().to_owned(), None));
         assert_eq!(second.list("d").expect("lists"), ["a"]);
         let file = second.open("d/a", OpenMode::Read).expect("opens");
         assert_eq!(&file.read_at(0, 9).expect("reads")[..], b"kept");

@@ -1,11 +1,15 @@
 """Operates real members of the bundled store; see tests/scripts/first/44-store-operations."""
 
+import base64
 import contextlib
 import functools
 import gzip
 import http.client
+import json
 import os
 import resource
+import shutil
+import signal
 import socket
 import sys
 from pathlib import Path
@@ -164,6 +168,57 @@ def head_contains(path: Path, text: str) -> bool:
         return text.encode() in file.read(1 << 16)
 
 
-for test in single_member, slow_links, waiting_to_join, lone_survivor, stopped_member_keeps_its_urls:
+def old_leader_returns_after_restore(scratch: Scratch) -> None:
+    """Follows "Snapshots" in the manual, with a separate directory for each log, while the old leader is frozen."""
+    members = Members(scratch, "127.44.4", lambda number: [f"--wal-dir=wal{number}"])
+    key = {"key": encoded("key")}
+    old = members.leader()
+    majority = [number for number in members.hosts if number != old]
+    members.call(old, "kv/put", {**key, "value": encoded("saved")})
+
+    _, messages = fetch(f"{members.hosts[old]}:2379", "/v3/maintenance/snapshot", {})
+    blobs = (base64.b64decode(json.loads(line)["result"]["blob"]) for line in messages.splitlines())
+    (scratch.path / "saved.db").write_bytes(b"".join(blobs))
+    require("\nkeys: 1\n" in scratch.run(TRIBUNAL, "snapshot", "status", "saved.db"), "the status lacks the key")
+
+    for _ in range(20):
+        members.call(old, "kv/put", {**key, "value": encoded("old")})
+    members.processes[old].send_signal(signal.SIGSTOP)
+    frozen = members.processes.pop(old)
+
+    cluster = ",".join(f"n{number}=http://{host}:2380" for number, host in members.hosts.items())
+    for number in majority:
+        members.kill(number)
+        require(not any((scratch.path / f"n{number}").rglob("*.wal")), "the log is in the data directory")
+        for directory in f"n{number}", f"wal{number}":
+            shutil.rmtree(scratch.path / directory)
+        flags = [f"--name=n{number}", f"--data-dir=n{number}", f"--initial-cluster={cluster}"]
+        flags.append(f"--initial-advertise-peer-urls=http://{members.hosts[number]}:2380")
+        scratch.run(TRIBUNAL, "snapshot", "restore", "saved.db", *flags)
+        members.start(number)
+    members.wait_until_healthy()
+
+    frozen.send_signal(signal.SIGCONT)
+    require(frozen.wait(120) == 4, "the old leader did not exit with an error")
+    error = (scratch.path / f"n{old}.log").read_text().splitlines()[-1]
+    require(f"n{majority[0]} (" in error, f"the error names no restored member: {error}")
+
+    for number in majority:
+        members.processes[number].send_signal(signal.SIGHUP)
+    members.kill(majority[0])
+    members.start(majority[0])
+    members.wait_until_healthy()
+    for number in majority:
+        require(members.call(number, "kv/range", key)["kvs"][0]["value"] == encoded("saved"), "the restore is undone")
+
+
+for test in (
+    single_member,
+    slow_links,
+    waiting_to_join,
+    lone_survivor,
+    stopped_member_keeps_its_urls,
+    old_leader_returns_after_restore,
+):
     with scratch_directory() as directory:
         test(directory)

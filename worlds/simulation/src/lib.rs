@@ -10,8 +10,8 @@
 //! Not covered: gRPC and TCP themselves, which runs on processes cover. Connecting is a call too, and a client that got
 //! no response first checks that its node is reachable before it continues.
 //!
-//! `swarm` derives the settings of a run from its seed, and `audit` checks the invariants at each event. `restored` and
-//! `slow_links` are separate tests. The runner's `commands/sweep/` distributes seeds to processes, and its
+//! `swarm` derives the settings of a run from its seed, and `audit` checks the invariants at each event. `old_copies`,
+//! `restores` and `slow_links` are separate tests. The runner's `commands/sweep/` distributes seeds to processes, and its
 //! `commands/shrink/` reduces a failure.
 #![doc(hidden)]
 
@@ -19,10 +19,11 @@ pub mod audit;
 pub mod client;
 mod coverage;
 mod lifecycle;
+pub mod old_copies;
 mod program;
 #[cfg(test)]
 mod quota_tests;
-pub mod restored;
+pub mod restores;
 mod scenario_history;
 pub mod scripted;
 pub mod slow_links;
@@ -40,7 +41,7 @@ use std::time::Duration;
 use tribunal_history::crash::NodeExit;
 use tribunal_history::{Environment, MemberId, NodeId};
 use tribunal_simulation::{Host, Recorded, SimEnv, World as Simulator};
-use tribunal_store::consensus::{Identity, MAY_ARRIVE_TWICE, NodeSettings, Peer, QUOTA_BYTES, member_id};
+use tribunal_store::consensus::{Identity, NodeSettings, Peer, QUOTA_BYTES, may_arrive_twice, member_id};
 use tribunal_store::defect::Defects;
 use tribunal_store::wal;
 
@@ -173,7 +174,7 @@ impl SimulationWorld {
                 }
             }
         });
-        simulator.set_copied(MAY_ARRIVE_TWICE);
+        simulator.set_copied(may_arrive_twice());
         let env = simulator.env(Host::Harness);
         let env = env.unwrap_or_else(|| panic!("the harness lives"));
         let spares = (cluster.nodes + 1..=cluster.nodes.saturating_add(cluster.spares)).map(NodeId);

@@ -17,6 +17,7 @@ use tribunal_history::evidence::{Role, SnapshotOrigin};
 use tribunal_history::{Evidence, Incarnation, NodeId, NodeState, Term};
 use tribunal_simulation::{Crash, DiskImage, Host, Recorded, World as Simulator};
 use tribunal_store::consensus::{NodeSettings, REMOVED};
+use tribunal_store::kv::Kv;
 
 use super::program;
 use tribunal_world::ClusterRecorder;
@@ -33,6 +34,10 @@ struct State {
     nodes: BTreeMap<NodeId, Lifecycle>,
     /// The settings for each node's next start.
     settings: BTreeMap<NodeId, NodeSettings>,
+    /// The snapshot that a node has saved last.
+    saved_snapshot: Option<Kv>,
+    /// Nodes whose next incarnation restores a snapshot, instead of running the store.
+    restores: BTreeMap<NodeId, Kv>,
     /// Members that are being removed.
     leaving: BTreeSet<NodeId>,
     /// Nodes whose directory was modified by a fault, until they start from it.
@@ -126,6 +131,25 @@ impl Lifecycles {
         for settings in self.lock().settings.values_mut() {
             settings.quota_bytes = bytes;
         }
+    }
+
+    pub(super) fn save_snapshot(&self, state: Kv) {
+        self.lock().saved_snapshot = Some(state);
+    }
+
+    pub(super) fn take_saved_snapshot(&self) -> Option<Kv> {
+        self.lock().saved_snapshot.take()
+    }
+
+    /// Makes the next incarnation of a node restore a snapshot to its empty disk. Its earlier exits no longer count.
+    pub(super) fn request_restore(&self, node: NodeId, snapshot: Kv) {
+        let mut state = self.lock();
+        state.restores.insert(node, snapshot);
+        state.exits.retain(|exit| exit.process().0 != node);
+    }
+
+    pub(super) fn take_restore_request(&self, node: NodeId) -> Option<Kv> {
+        self.lock().restores.remove(&node)
     }
 
     /// Starts the first incarnation of a new member. Returns false if the node still has a member.

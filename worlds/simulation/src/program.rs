@@ -6,9 +6,10 @@ use bytes::Bytes;
 use tribunal_env::{CallError, Clock as _, Env as _};
 use tribunal_history::{Incarnation, NodeId};
 use tribunal_simulation::{Host, SimEnv};
-use tribunal_store::consensus::{HandlerError, Node, NodeSettings, PeerHandler, StartError};
+use tribunal_store::consensus::{HandlerError, Node, NodeSettings, PeerHandler, StartError, restore};
+use tribunal_store::kv::Kv;
 use tribunal_store::service::method::Rpc;
-use tribunal_store::service::{ApiError, Code, Context, WatchService, admit, dispatch};
+use tribunal_store::service::{ApiError, Code, Consensus as _, Context, WatchService, admit, dispatch};
 
 use super::client::watch;
 use super::lifecycle::Lifecycles;
@@ -17,6 +18,16 @@ use super::wire::{self, Request};
 /// Runs one incarnation of a node. Its end is reported to `lifecycles`, unless it crashes.
 pub(super) async fn run_incarnation(env: SimEnv, node: NodeId, settings: NodeSettings, lifecycles: Arc<Lifecycles>) {
     let incarnation = Incarnation(env.incarnation());
+    if let Some(snapshot) = lifecycles.take_restore_request(node) {
+        let index = usize::from(node.0 - 1);
+        if let Err(error) = Box::pin(restore(&env, &settings.peers, index, &settings.token, snapshot)).await {
+            return lifecycles.record_exit(node, incarnation, &format!("its restore failed: {error}"));
+        }
+        // The operator sees that the restore is complete, and ends this incarnation.
+        lifecycles.mark_ready(node, incarnation);
+        return std::future::pending().await;
+    }
+
     let member = match Node::start(env.clone(), settings).await {
         Ok(member) => member,
         Err(error @ StartError::Folder { .. }) => {
@@ -32,7 +43,11 @@ pub(super) async fn run_incarnation(env: SimEnv, node: NodeId, settings: NodeSet
     env.serve({
         let member = member.clone();
         let env = env.clone();
+        let lifecycles = Arc::clone(&lifecycles);
         move |from, method, body| {
+            if method == wire::SAVE_SNAPSHOT {
+                lifecycles.save_snapshot(member.with_state(Kv::clone));
+            }
             let peers = peers.clone();
             let member = member.clone();
             let env = env.clone();
@@ -72,7 +87,7 @@ pub(super) async fn run_incarnation(env: SimEnv, node: NodeId, settings: NodeSet
 
 /// Returns the encoded response to a client.
 async fn serve_client(env: &SimEnv, member: &Node<SimEnv>, method: &str, body: Bytes) -> Bytes {
-    if method == wire::CONNECT {
+    if [wire::CONNECT, wire::SAVE_SNAPSHOT].contains(&method) {
         return Bytes::new();
     }
     let answer = match Request::decode(body) {

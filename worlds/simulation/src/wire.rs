@@ -11,6 +11,9 @@ use tribunal_store::service::{ApiError, Code};
 /// Checks that the node is reachable; the response is empty. Stands for opening a TCP connection.
 pub(crate) const CONNECT: &str = "tribunal/connect";
 
+/// Stands for `etcdctl snapshot save`. The node leaves a copy of its state with the simulation, and the response is empty.
+pub(crate) const SAVE_SNAPSHOT: &str = "tribunal/save-snapshot";
+
 /// A request in encoded form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Request {

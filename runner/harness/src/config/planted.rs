@@ -24,6 +24,10 @@ pub fn require_reachable(names: &[String], workload: &str, is_simulated: bool) -
             is_simulated || defect != Defect::DivergedStateKept,
             "{defect} needs older copies of data directories; use `{program} simulate --defect {defect} --old-copies`"
         );
+        anyhow::ensure!(
+            defect != Defect::OldClusterObeyed,
+            "{defect} needs a restore from a snapshot; use `{program} simulate --defect {defect} --seeds 1..100`"
+        );
     }
     Ok(())
 }

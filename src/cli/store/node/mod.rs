@@ -19,7 +19,7 @@ use tribunal_store::service::ETCD_VERSION;
 
 use crate::cli::console::output::OutputArgs;
 use crate::cli::exit::{CommandResult, usage_error};
-use crate::cli::run::wait_for_interrupt;
+use crate::cli::process::interrupt::listen_for_shutdown;
 
 /// Flags of `tribunal node`. Those that etcd has too keep their names and meaning.
 #[derive(Clone, Debug, Args)]
@@ -31,6 +31,9 @@ pub(crate) struct NodeArgs {
     /// Data directory [default: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Separate directory for the write-ahead log
+    #[arg(long, value_name = "DIR")]
+    wal_dir: Option<PathBuf>,
     /// URLs to serve clients on
     #[arg(
         long,
@@ -96,7 +99,7 @@ pub(crate) struct NodeArgs {
     /// How much history to keep: a time (`1h`, or a number of hours) or a number of revisions; 0 keeps everything
     #[arg(long, default_value = "0", value_name = "LENGTH")]
     auto_compaction_retention: String,
-    /// Unit of --auto-compaction-retention: a time (`periodic`) or a number of revisions (`revision`)
+    /// Unit of --auto-compaction-retention: time (`periodic`) or revisions (`revision`)
     #[arg(long, default_value = "periodic", value_parser = ["periodic", "revision"], value_name = "MODE")]
     auto_compaction_mode: String,
     /// Interval of progress notifications, for watches that request them
@@ -123,7 +126,7 @@ pub(crate) struct NodeArgs {
     /// Print the versions and exit
     #[arg(long)]
     version: bool,
-    /// Number of threads that serve requests; one uses the least CPU per request, and more use more cores
+    /// Number of threads that serve requests; one uses the least CPU per request
     #[arg(long, default_value = "1", value_name = "COUNT")]
     threads: NonZeroUsize,
     /// Number of earlier starts of this member
@@ -150,7 +153,7 @@ pub(crate) fn run(args: NodeArgs) -> CommandResult {
     };
     let runtime = builder.worker_threads(threads).enable_all().build();
     let runtime = runtime.context("cannot start the async runtime")?;
-    let ended = runtime.block_on(tribunal_store::real::run(config, wait_for_interrupt()));
+    let ended = runtime.block_on(async { tribunal_store::real::run(config, listen_for_shutdown()).await });
     ended.inspect_err(|error| logging.report(error))?;
     Ok(0)
 }
@@ -208,6 +211,7 @@ fn node_config(args: NodeArgs) -> anyhow::Result<NodeConfig> {
         );
     }
     let mut config = NodeConfig {
+        wal_dir: args.wal_dir,
         advertise_client_urls,
         advertise_peer_urls,
         initial_cluster,

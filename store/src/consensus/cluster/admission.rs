@@ -12,6 +12,9 @@
 //! which no member could close: two founders serve and a third was never started, one of the two loses its directory
 //! and the other one is down. So every founder should be started once before a cluster is relied upon.
 //!
+//! A founder that was silent meanwhile may lead an earlier cluster with the same IDs, whose majority has lost its data. So
+//! a founder follows another one only after a handshake.
+//!
 //! **A directory with a log** may be an older copy as a whole. A leader knows what a member has acknowledged to it, so
 //! a starting member asks the others once, and refuses if it has less. It does not wait for those that do not answer at
 //! once: when a whole cluster restarts, no one answers.
@@ -31,9 +34,11 @@ use tribunal_history::{MemberId, Term};
 use super::membership::match_index;
 use super::replaced::{PeerDirectory, cluster_recreated_message};
 use crate::consensus::node::Node;
+use crate::consensus::peer::boundary::ClusterBoundary;
 use crate::consensus::peer::handler::unknown_method_message;
 use crate::consensus::progress::WatchedCounter;
 use crate::consensus::wire::{self, HandshakeRequest, HandshakeResponse};
+use crate::defect::Defect;
 use crate::folder::Folder;
 use crate::wal::WalError;
 
@@ -203,7 +208,7 @@ impl<E: Env> Node<E> {
             // Until it is admitted, it asks every member again, because they may have received data since.
             let is_met = |other: &u64| introduction.has_begun && results.confirmed_by.contains(other);
             let unmet: Vec<u64> = others.iter().copied().filter(|other| !is_met(other)).collect();
-            let answers = handshake_with_all(self.env(), &unmet, introduction, election).await;
+            let answers = handshake_with_all(self.boundary(), &unmet, introduction, election).await;
             results.present.clear();
             for (other, answer) in answers {
                 if let Ok(answer) = &answer {
@@ -251,6 +256,7 @@ impl<E: Env> Node<E> {
                     }
                     Ok(_) => {}
                     Err(CallError::Refused(why)) if why == unknown_method_message(wire::INTRODUCE) => {
+                        folder.assume_met(other);
                         results.confirmed_by.insert(other);
                     }
                     Err(error) => {
@@ -304,17 +310,26 @@ impl<E: Env> Node<E> {
 
     /// Notes the directory of a member that has introduced itself, and returns the one that is known of it.
     async fn note_directory(&self, folder: &Folder<E>, other: HandshakeRequest) -> Result<u64, WalError> {
-        // Restored members have begun before they meet, and the caller may have a directory from before the restore.
-        // Only the response to this member's own handshake shows that, so the directory is noted then.
-        let is_founder = self
-            .inner
-            .settings
-            .initial_members()
-            .any(|(id, _)| id.0 == other.member);
-        if is_founder && other.has_begun && folder.had_begun() && folder.instance_of(other.member).await.is_none() {
+        // If both have begun before they meet, the caller may have a directory of an earlier cluster. Only the response to
+        // this member's own handshake shows that, so the directory is noted then.
+        let have_begun = other.has_begun && self.has_begun();
+        if have_begun && self.is_founder(other.member) && folder.instance_of(other.member).await.is_none() {
             return Ok(other.instance);
         }
         folder.meet(other.member, other.instance, other.has_begun).await
+    }
+
+    /// Returns true if both members are founders, and no handshake has shown yet that they founded the same cluster.
+    pub(in crate::consensus) fn is_unmet_founder(&self, member: u64) -> bool {
+        let is_unmet = self.inner.folder.as_ref().is_some_and(|folder| !folder.has_met(member));
+        is_unmet
+            && self.inner.settings.joining.is_none()
+            && self.is_founder(member)
+            && !self.has_planted_defect(Defect::OldClusterObeyed)
+    }
+
+    fn is_founder(&self, member: u64) -> bool {
+        self.inner.settings.initial_members().any(|(id, _)| id.0 == member)
     }
 
     /// Returns the other members: from the log, else from the others' answers, else from the settings.
@@ -400,7 +415,7 @@ impl HandshakeResults {
 
 /// Introduces a member to several others concurrently.
 pub(in crate::consensus) async fn handshake_with_all<E: Env>(
-    env: &E,
+    boundary: &ClusterBoundary<E>,
     others: &[u64],
     introduction: HandshakeRequest,
     within: Duration,
@@ -409,8 +424,7 @@ pub(in crate::consensus) async fn handshake_with_all<E: Env>(
     let ask = |other: u64| {
         let body = body.clone();
         async move {
-            let transport = env.transport();
-            let answer = transport.call(MemberId(other), wire::INTRODUCE, body, within).await;
+            let answer = boundary.call(MemberId(other), wire::INTRODUCE, body, within).await;
             let answer = answer.and_then(|bytes| {
                 let met = wire::decode_with_trailer::<HandshakeResponse, _>(wire::INTRODUCE, &bytes);
                 let met = met.map(|(response, learners)| HandshakeResponse { learners, ..response });

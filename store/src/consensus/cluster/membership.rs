@@ -124,7 +124,7 @@ impl<E: Env> Node<E> {
             change: change.clone(),
         };
         let forwarded = wire::encode(&(forwarded, Some(caller.number())));
-        let answer = self.env().transport().call(leader, wire::CHANGE, forwarded, left).await;
+        let answer = self.boundary().call(leader, wire::CHANGE, forwarded, left).await;
         let answer = match answer {
             Ok(bytes) => wire::decode_with_trailer::<_, u64>(wire::CHANGE, &bytes),
             // The change was not executed, so it may be sent again.
@@ -411,8 +411,10 @@ impl<E: Env> Node<E> {
         let own = wire::encode(&(self.own_details(), self.inner.capability));
         for id in members.filter(|id| !self.has_details_of_all(std::iter::once(*id))) {
             let within = self.inner.settings.election;
-            let transport = self.env().transport();
-            let answer = transport.call(MemberId(*id), wire::MEET, own.clone(), within).await;
+            let answer = self
+                .boundary()
+                .call(MemberId(*id), wire::MEET, own.clone(), within)
+                .await;
             if let Ok(Ok((details, level))) =
                 answer.map(|bytes| wire::decode_with_trailer::<MemberDetails, u32>(wire::MEET, &bytes))
             {
@@ -448,11 +450,7 @@ impl<E: Env> Node<E> {
             attempts += 1;
             let other = MemberId(others[attempts % others.len()]);
             let question = wire::encode(&own);
-            let answer = self
-                .env()
-                .transport()
-                .call(other, wire::STANDING, question, election)
-                .await;
+            let answer = self.boundary().call(other, wire::STANDING, question, election).await;
             let standing = answer.map(|bytes| wire::decode_with_trailer(wire::STANDING, &bytes));
             if let Ok(Ok((MemberStatus::Removed, directories))) = standing
                 && !self.is_from_other_cluster(other, directories).await

@@ -9,6 +9,7 @@ pub(super) mod admission;
 pub(super) mod capability;
 mod details;
 pub(super) mod force_new;
+mod foreign;
 pub(super) mod identity;
 mod membership;
 pub(super) mod replaced;

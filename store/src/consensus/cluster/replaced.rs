@@ -1,9 +1,11 @@
 //! Decides who stops when a member has begun with another directory than the one that is known of it.
 //!
-//! Two clusters then have the same IDs: a majority was restored from a snapshot, or has lost its data and founded the
-//! cluster again. The directories do not say which cluster is the newer one, so the majority wins. A member stops unless
-//! most voters still have the directories that it knows. One that continues responds to the handshake, from which the
-//! other member learns that it has to stop.
+//! Two clusters then have the same IDs, and no [roster](crate::folder::Roster) that tells them apart: a majority has lost
+//! its data and founded the cluster again, or an earlier version has restored it from a snapshot.
+//!
+//! The directories do not say which cluster is the newer one, so the majority wins. A member stops unless most voters
+//! still have the directories that it knows. One that continues responds to the handshake, from which the other member
+//! learns that it has to stop.
 
 use std::collections::BTreeSet;
 
@@ -78,7 +80,7 @@ impl<E: Env> Node<E> {
 
         let within = self.inner.settings.election / 2;
         // Type-erased, because a transport that calls the handler directly would have a future that contains itself.
-        let answers = handshake_with_all(self.env(), &witnesses, introduction, within)
+        let answers = handshake_with_all(self.boundary(), &witnesses, introduction, within)
             .boxed()
             .await;
         is_confirmed_by_majority(folder, own, &voters, &answers).await

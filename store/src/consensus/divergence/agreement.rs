@@ -16,7 +16,7 @@ use std::sync::{MutexGuard, PoisonError};
 use futures_util::future::{join, join_all};
 use openraft::ServerState;
 use openraft_rt::{AsyncRuntime, WatchReceiver as _};
-use tribunal_env::{Env, Transport as _};
+use tribunal_env::Env;
 use tribunal_history::{MemberId, Term};
 
 use super::digests::StateDigest;
@@ -238,8 +238,8 @@ impl<E: Env> Node<E> {
 
     async fn request_state_digest(&self, member: u64, comparison: &CompareRequest) -> Option<StateDigest> {
         let within = self.inner.settings.election;
-        let transport = self.env().transport();
-        let answer = transport
+        let answer = self
+            .boundary()
             .call(MemberId(member), wire::COMPARE, wire::encode(comparison), within)
             .await;
         wire::decode(wire::COMPARE, &answer.ok()?).ok()?

@@ -6,10 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft_rt::AsyncRuntime as _;
 use serde::de::DeserializeOwned;
-use tribunal_env::{CallError, Clock as _, Env, Method, Transport as _};
+use tribunal_env::{CallError, Clock as _, Env, Method};
 use tribunal_history::MemberId;
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::boundary::ClusterBoundary;
 use super::handler::unknown_method_message;
 use super::hedge::send_hedged;
 use super::pace::{LinkPacer, timeout_min};
@@ -40,6 +41,7 @@ const INSTALL_HEARTBEATS: u32 = 40;
 /// The calls of one of openraft's tasks to one member.
 pub(super) struct Channel<E: Env> {
     env: E,
+    boundary: Arc<ClusterBoundary<E>>,
     target: MemberId,
     heartbeat: Duration,
     election: Duration,
@@ -69,6 +71,7 @@ impl From<CallError> for SnapshotError {
 impl<E: Env> Channel<E> {
     pub(crate) fn new(
         env: E,
+        boundary: Arc<ClusterBoundary<E>>,
         target: MemberId,
         heartbeat: Duration,
         election: Duration,
@@ -76,6 +79,7 @@ impl<E: Env> Channel<E> {
     ) -> Self {
         Self {
             env,
+            boundary,
             target,
             heartbeat,
             election,
@@ -100,8 +104,10 @@ impl<E: Env> Channel<E> {
         }
 
         let began = self.now();
-        let transport = self.env.transport();
-        let send = || transport.call(self.target, wire::APPEND, body.clone(), self.election);
+        let send = || {
+            self.boundary
+                .call(self.target, wire::APPEND, body.clone(), self.election)
+        };
 
         let is_wanted = || is_leader() && !self.is_silent();
         let response = send_hedged::<E::Runtime, _>(self.heartbeat, is_wanted, send).await;
@@ -111,8 +117,10 @@ impl<E: Env> Channel<E> {
 
     /// Finds out whether the member is reachable, with a call that its consensus does not see.
     async fn ping(&self) {
-        let transport = self.env.transport();
-        let send = || transport.call(self.target, wire::LOG_END, wire::encode(&()), self.election);
+        let send = || {
+            self.boundary
+                .call(self.target, wire::LOG_END, wire::encode(&()), self.election)
+        };
 
         let response = send_hedged::<E::Runtime, _>(self.heartbeat, || self.is_silent(), send).await;
         if response.is_ok() {
@@ -298,7 +306,7 @@ impl<E: Env> Channel<E> {
 
         let began = self.now();
         let bytes = body.len();
-        let response = self.env.transport().call(self.target, method, body, within).await;
+        let response = self.boundary.call(self.target, method, body, within).await;
         self.track_timeouts(method, bytes, began, within, &response);
         response
     }

@@ -66,7 +66,8 @@ impl<E: Env> PeerHandler<E> {
 
     /// Executes a call. The evidence for the response is written before this returns.
     pub async fn call(&self, method: &str, body: Bytes) -> Result<Bytes, HandlerError> {
-        let answer = self.dispatch(method, body).await?;
+        let dispatch = |method, body| self.dispatch(method, body);
+        let answer = self.node.boundary().receive(method, body, dispatch).await?;
         self.node
             .env()
             .settle()
@@ -106,8 +107,8 @@ impl<E: Env> PeerHandler<E> {
                 let answer = wire::raft::VoteResponse::new(&answer);
                 let log_digest = self.node.inner.log.log_digest();
 
-                // A restored log may have no entry to compare with that of a candidate from before the restore, so the
-                // directory's ID has to show the candidate that this is another cluster.
+                // A cluster that an earlier version restored has no roster, and its log may have no entry to compare with
+                // that of a candidate from before the restore. The directory's ID shows that this is another cluster.
                 let folder = self.node.inner.folder.as_ref();
                 Ok(match folder.filter(|_| log_digest.begins_with_restore()) {
                     Some(folder) => wire::encode(&(answer, log_digest, Some(folder.instance()))),
@@ -209,6 +210,7 @@ impl<E: Env> PeerHandler<E> {
         let (request, before, lacks_quorum): (wire::raft::AppendRequest, Option<Position>, Option<bool>) =
             wire::decode_with_trailers(wire::APPEND, body).map_err(to_refused_error)?;
         let mut request = request.into_raft().map_err(to_refused_error)?;
+        self.check_leader_is_met(&request.vote)?;
         guard_against_stale_stream(&mut request)?;
         if !is_assembled && !request.entries.is_empty() {
             self.node.inner.assembly.release_complete();
@@ -237,6 +239,15 @@ impl<E: Env> PeerHandler<E> {
         let result = self.node.raft().append_entries(request).await;
         let result = result.map_err(|e| to_failed_error(&e))?;
         Ok(wire::encode(&wire::raft::AppendResponse::new(result, last)))
+    }
+
+    fn check_leader_is_met(&self, vote: &Vote) -> Result<(), HandlerError> {
+        let leader = vote.leader_id.voted_for;
+        if self.node.is_unmet_founder(leader) {
+            let why = format!("{} waits for a handshake with {}", self.node.id(), MemberId(leader));
+            return Err(HandlerError::Refused(why));
+        }
+        Ok(())
     }
 
     /// Adds a piece to the snapshot that is being received, and returns where the next one begins. The first piece of
@@ -310,6 +321,7 @@ impl<E: Env> PeerHandler<E> {
     /// Passes a complete snapshot to consensus, unless it contradicts the committed log.
     async fn offer_snapshot(&self, request: &InstallRequest, stored: StoredSnapshot<E>) -> InstallResult {
         let vote = Vote::from(request.vote);
+        self.check_leader_is_met(&vote)?;
         self.node.check_term_has_one_leader(&vote).map_err(to_refused_error)?;
         let log_digest = log_digest_of(&stored).map_err(|e| to_failed_error(&e))?;
         self.node.check_log_digest(&log_digest).map_err(to_refused_error)?;

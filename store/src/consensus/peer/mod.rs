@@ -1,4 +1,5 @@
 //! Calls between members: sending, pacing and handling them. The messages are in [`super::wire`].
+//! All of them go through `boundary`, which keeps a restored cluster apart from the one that it replaces.
 //!
 //! A deadline only detects lost messages. It must never discard work that a slow link would have completed.
 //!
@@ -14,6 +15,7 @@
 //! | Other calls, which are all small | One election timeout. |
 
 pub(super) mod assembly;
+pub(super) mod boundary;
 mod channel;
 pub(super) mod handler;
 pub(super) mod hedge;

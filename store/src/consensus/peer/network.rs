@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use tribunal_env::{CallError, Clock as _, Env, Method, Transport};
 use tribunal_history::{Evidence, MemberId, Term};
 
+use super::boundary::ClusterBoundary;
 use super::channel::{Channel, SnapshotError};
 use super::silence::LeaderSilence;
 use crate::consensus::contact::LeaderContact;
@@ -44,6 +45,7 @@ const ELECTION_SYNCS_WAIT_MAX: u32 = 4;
 pub(in crate::consensus) struct Network<E: Env> {
     pub env: E,
     pub own: MemberId,
+    pub boundary: Arc<ClusterBoundary<E>>,
     pub reads: Arc<PendingReads>,
     pub contact: Arc<LeaderContact<E>>,
     pub silence: Arc<LeaderSilence<E>>,
@@ -60,11 +62,19 @@ pub(in crate::consensus) struct Network<E: Env> {
 impl<E: Env> Network<E> {
     fn new_link(&self, target: u64, is_for_heartbeats: bool) -> PeerLink<E> {
         let target = MemberId(target);
+        let boundary = Arc::clone(&self.boundary);
         let silence = Arc::clone(&self.silence);
         PeerLink {
             network: self.clone(),
             target,
-            channel: Channel::new(self.env.clone(), target, self.heartbeat, self.election, silence),
+            channel: Channel::new(
+                self.env.clone(),
+                boundary,
+                target,
+                self.heartbeat,
+                self.election,
+                silence,
+            ),
             is_for_heartbeats,
         }
     }
@@ -126,8 +136,8 @@ impl<E: Env> PeerLink<E> {
     ) -> Result<Bytes, RPCError<Types<E>>> {
         let sent = self.now();
         let within = 2 * self.network.election;
-        let transport = self.network.env.transport();
-        let response = transport.call(self.target, method, wire::encode(request), within).await;
+        let boundary = &self.network.boundary;
+        let response = boundary.call(self.target, method, wire::encode(request), within).await;
         response.map_err(|error| self.rpc_error(error, kind, sent))
     }
 

@@ -3,7 +3,7 @@
 //! A linearizable read needs only heartbeats, so it succeeds even while the leader cannot replicate its entries.
 
 use openraft_rt::AsyncRuntime as _;
-use tribunal_env::{Env, Transport as _};
+use tribunal_env::Env;
 
 use crate::consensus::node::Node;
 use crate::consensus::wire;
@@ -41,8 +41,10 @@ impl<E: Env> Node<E> {
         };
 
         let within = self.inner.settings.election;
-        let transport = self.env().transport();
-        let response = transport.call(leader, wire::LOG_END, wire::encode(&()), within).await;
+        let response = self
+            .boundary()
+            .call(leader, wire::LOG_END, wire::encode(&()), within)
+            .await;
         response.map_or(own, |body| wire::decode(wire::LOG_END, &body).unwrap_or(own))
     }
 }

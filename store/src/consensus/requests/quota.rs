@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
-use tribunal_env::{Env, Transport as _};
+use tribunal_env::Env;
 use tribunal_history::MemberId;
 use tribunal_proto::etcdserverpb::alarm_request::AlarmAction;
 use tribunal_proto::etcdserverpb::request_op::Request as Operation;
@@ -137,10 +137,13 @@ impl<E: Env> Node<E> {
     /// Raises or ends the provisional alarm on all members. One that misses the message still enforces its own quota.
     pub(in crate::consensus) async fn announce_space_alarm(&self, alarm: Option<ProvisionalAlarm>) {
         self.set_provisional_alarm(alarm);
-        let transport = self.env().transport();
         let within = self.inner.settings.election;
         let others = self.members().into_iter().filter(|member| member.id != self.id());
-        join_all(others.map(|member| transport.call(member.id, wire::NO_SPACE, wire::encode(&alarm), within))).await;
+        join_all(others.map(|member| {
+            self.boundary()
+                .call(member.id, wire::NO_SPACE, wire::encode(&alarm), within)
+        }))
+        .await;
     }
 
     /// Raises the alarm through the log, and withdraws the provisional one.

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use openraft::errors::RaftError;
 use openraft::{LinearizerOption, ReadPolicy, ServerState};
 use openraft_rt::{AsyncRuntime, Instant as _, WatchReceiver as _};
-use tribunal_env::{CallError, Env, Method, Transport as _};
+use tribunal_env::{CallError, Env, Method};
 use tribunal_history::{Evidence, LogIndex, MemberId, Term};
 
 use crate::consensus::node::Node;
@@ -274,8 +274,10 @@ impl<E: Env> Node<E> {
         body: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
-        let transport = self.env().transport();
-        let send = || transport.call(leader, method, body.clone(), deadline.saturating_sub(self.now()));
+        let send = || {
+            self.boundary()
+                .call(leader, method, body.clone(), deadline.saturating_sub(self.now()))
+        };
         let still_leads = || self.leader() == Some(leader);
         send_hedged::<E::Runtime, _>(self.inner.settings.election, still_leads, send).await
     }

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft_rt::{AsyncRuntime, Select2, WatchReceiver as _};
 use prost::Message as _;
-use tribunal_env::{CallError, Env, Transport as _};
+use tribunal_env::{CallError, Env};
 use tribunal_history::{Evidence, LogIndex, MemberId, Revision, Term};
 use tribunal_proto::etcdserverpb::{ResponseHeader, TxnRequest};
 use tribunal_proto::peer::{self, command_reply};
@@ -375,8 +375,8 @@ impl<E: Env> Node<E> {
         };
 
         let term = self.term();
-        let transport = self.env().transport();
-        let response = transport
+        let response = self
+            .boundary()
             .call(leader, wire::PROPOSE, wire::encode(&forwarded), call_timeout)
             .await;
 

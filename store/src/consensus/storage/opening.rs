@@ -170,8 +170,8 @@ impl NodeSettings {
     /// Returns advice for a member whose committed log differs from that of the others.
     pub(in crate::consensus) fn divergence_advice(&self, own: MemberId) -> String {
         format!(
-            "What only this member has is still in its folder: keep a copy. {}. To go on from its data instead, stop the \
-             others and start this one with `--force-new-cluster`",
+            "What only this member has is still in its folder: keep a copy. {}. Unless the others were restored on \
+             purpose, you can go on from its data instead: stop them, and start this one with `--force-new-cluster`",
             self.replacement_advice(Some(own))
         )
     }

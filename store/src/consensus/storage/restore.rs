@@ -1,8 +1,8 @@
 //! Restores a member's directory for a new cluster that begins with a saved state.
 //!
 //! Every member of the new cluster gets that state, with the new membership, as its snapshot of the same entry. The log
-//! and the members of the old cluster are dropped. Each member must be restored from the same file: the entry's hash
-//! chain depends on the state, and members that were restored from different files refuse each other.
+//! and the members of the old cluster are dropped. Each member must be restored from the same file, because the
+//! cluster's [`Roster`] depends on the state.
 //!
 //! Source: etcd, `etcdutl/snapshot/v3_snapshot.go` (`saveWALAndSnap`).
 
@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_env::Env;
 use tribunal_history::{LogIndex, Term};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::header::{HeaderExtensions, encode_header};
 use super::log::{LogStore, to_log_id};
@@ -17,9 +18,13 @@ use crate::consensus::cluster::identity::{Identity, Peer, member_id};
 use crate::consensus::divergence::log_digest::LogCheckpoints;
 use crate::consensus::node::initial_member;
 use crate::consensus::types::{Membership, SnapshotMeta, StoredMembership};
-use crate::folder::{Folder, OpenError};
+use crate::consensus::wire;
+use crate::folder::{Folder, OpenError, Roster};
 use crate::kv::Kv;
 use crate::wal::{self, Chain, Position, SnapshotStore, Wal, WalError};
+
+/// The term of a restored snapshot. No member leads it.
+pub(in crate::consensus) const RESTORED_TERM: Term = Term(1);
 
 /// Creates the directory of the member at `index` of a new cluster that begins with `state`. The disk must be empty.
 ///
@@ -43,7 +48,7 @@ pub async fn restore<E: Env>(
     let snapshots = SnapshotStore::open(env).await?;
 
     // As in etcd, as if each member had been added by an entry of its own.
-    let term = Term(1);
+    let term = RESTORED_TERM;
     let last = LogIndex(peers.len() as u64);
     let members: BTreeMap<u64, _> = peers
         .iter()
@@ -78,7 +83,18 @@ pub async fn restore<E: Env>(
     let batch = log.wal().durable_batch();
     snapshots.keep(term, last, batch, stored).await?;
     log.record_durable_snapshot(last).await.map_err(io)?;
+
+    folder.accept_roster(&initial_roster(identity.cluster, &state)).await?;
     // From here on, a member can start from the directory.
-    folder.begin().await?;
+    folder.begin(true).await?;
     Ok(())
+}
+
+/// Returns the roster that all members derive from the same state. The state's digest covers only keys and users.
+fn initial_roster(cluster: u64, state: &Kv) -> Roster {
+    let leases: Vec<(i64, i64)> = state.leases().collect();
+    Roster {
+        origin: xxh3_64(&wire::encode(&(cluster, state.digest(), state.revision().0, leases))),
+        directories: BTreeMap::new(),
+    }
 }

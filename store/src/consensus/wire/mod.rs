@@ -5,6 +5,8 @@
 
 pub(super) mod raft;
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -15,46 +17,72 @@ use super::divergence::digests::StateDigest;
 use super::types::Proposal;
 use crate::service::{ChangedMembers, MemberChange, REQUEST_BYTES_CEILING};
 
-/// A leader's entries, or a heartbeat if there are none. The position of the preceding entry follows, and then
-/// whether the leader lacks a quorum.
-pub const APPEND: Method = "raft/append";
-pub(super) const APPEND_PIECE: Method = "raft/append-piece";
-/// A candidate's request for a vote.
-pub const VOTE: Method = "raft/vote";
-/// A candidate's pre-vote request. A summary of the voter's committed log follows the response.
-pub const PRE_VOTE: Method = "raft/prevote";
-pub(super) const PIECE: Method = "raft/snapshot-piece";
-pub(super) const INSTALL: Method = "raft/snapshot-install";
-pub(super) const TRANSFER: Method = "raft/transfer";
-pub(super) const PROPOSE: Method = "kv/propose";
-pub(crate) const READ_INDEX: Method = "kv/read-index";
-pub(super) const LOG_END: Method = "kv/log-end";
-pub(super) const LEASE: Method = "lease/ask";
-pub(super) const MEET: Method = "member/meet";
-pub(super) const CHANGE: Method = "member/change";
-pub(super) const STANDING: Method = "member/standing";
-pub(super) const COMPARE: Method = "member/compare";
-pub(super) const NO_SPACE: Method = "member/no-space";
-/// Introduces a member with its directory, and asks what the other one knows of it.
-pub const INTRODUCE: Method = "member/introduce";
+/// Defines the methods, each with the name under which a restored cluster calls it.
+macro_rules! methods {
+    ($($(#[$doc:meta])* $visibility:vis $constant:ident = $name:literal;)*) => {
+        $($(#[$doc])* $visibility const $constant: Method = $name;)*
 
-/// A request to join, from a node that is not a member yet or does not know which member it is. Any member answers.
-pub const JOIN: Method = "member/join";
+        /// Returns the name under which the members of a restored cluster call a method.
+        pub(crate) fn restored_method(method: Method) -> Method {
+            match method {
+                $($name => concat!("restored/", $name),)*
+                _ => unreachable!("{method} is not a method between members"),
+            }
+        }
+    };
+}
 
-/// Calls that may be executed twice without harm, at once or much later: Raft's messages, which allow it by design,
-/// pieces of snapshots, and questions. A forwarded command is not among them: executed twice, it is two commands.
-pub const MAY_ARRIVE_TWICE: &[Method] = &[
-    APPEND,
-    APPEND_PIECE,
-    VOTE,
-    PRE_VOTE,
-    PIECE,
-    INSTALL,
-    READ_INDEX,
-    MEET,
-    INTRODUCE,
-    COMPARE,
-];
+/// The start of each name that [`restored_method`] returns.
+pub(super) const RESTORED_PREFIX: &str = "restored/";
+
+methods! {
+    /// A leader's entries, or a heartbeat if there are none. The position of the preceding entry follows, and then
+    /// whether the leader lacks a quorum.
+    pub APPEND = "raft/append";
+    pub(super) APPEND_PIECE = "raft/append-piece";
+    /// A candidate's request for a vote.
+    pub VOTE = "raft/vote";
+    /// A candidate's pre-vote request. A summary of the voter's committed log follows the response.
+    pub PRE_VOTE = "raft/prevote";
+    pub(super) PIECE = "raft/snapshot-piece";
+    pub(super) INSTALL = "raft/snapshot-install";
+    pub(super) TRANSFER = "raft/transfer";
+    pub(super) PROPOSE = "kv/propose";
+    pub(crate) READ_INDEX = "kv/read-index";
+    pub(super) LOG_END = "kv/log-end";
+    pub(super) LEASE = "lease/ask";
+    pub(super) MEET = "member/meet";
+    pub(super) CHANGE = "member/change";
+    pub(super) STANDING = "member/standing";
+    pub(super) COMPARE = "member/compare";
+    pub(super) NO_SPACE = "member/no-space";
+    /// Introduces a member with its directory, and asks what the other one knows of it.
+    pub INTRODUCE = "member/introduce";
+
+    /// A request to join, from a node that is not a member yet or does not know which member it is. Any member answers.
+    pub JOIN = "member/join";
+}
+
+/// Returns the calls that may be executed twice without harm, at once or much later: Raft's messages, which allow it by
+/// design, pieces of snapshots, and questions. A forwarded command is not among them: executed twice, it is two commands.
+pub fn may_arrive_twice() -> &'static [Method] {
+    static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
+        let methods = [
+            APPEND,
+            APPEND_PIECE,
+            VOTE,
+            PRE_VOTE,
+            PIECE,
+            INSTALL,
+            READ_INDEX,
+            MEET,
+            INTRODUCE,
+            COMPARE,
+        ];
+        [methods, methods.map(restored_method)].concat()
+    });
+    &METHODS
+}
 
 /// Maximum length of a message from another member. Entries are sent in messages of a megabyte, or one by one if they
 /// are longer, and no client request creates an entry of more than the ceiling.
@@ -297,6 +325,20 @@ pub(super) fn encode(message: &impl Serialize) -> Bytes {
         .and_then(|size| postcard::serialize_with_flavor(message, Vec::with_capacity(size)))
         .unwrap_or_else(|error| panic!("a message serializes: {error}"))
         .into()
+}
+
+/// Encodes a value, followed by a message that is encoded already.
+pub(super) fn prepend(value: &impl Serialize, message: &[u8]) -> Bytes {
+    [&encode(value)[..], message].concat().into()
+}
+
+/// Undoes [`prepend`].
+pub(super) fn split_first<T: DeserializeOwned>(method: &str, bytes: &Bytes) -> Result<(T, Bytes), MalformedMessage> {
+    let (value, message) = postcard::take_from_bytes(bytes).map_err(|error| MalformedMessage {
+        method: method.to_owned(),
+        error,
+    })?;
+    Ok((value, bytes.slice_ref(message)))
 }
 
 type DecodeError = postcard::DeserializerError<postcard::UnexpectedEnd, !>;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tribunal_store::defect::Defect;
-use tribunal_world_simulation::restored::{self, Outcome};
+use tribunal_world_simulation::old_copies::{self, Outcome};
 
 use super::scenario::ScenarioRun;
 use tribunal_harness::verdict::Assessment;
@@ -11,7 +11,7 @@ use tribunal_harness::verdict::Assessment;
 /// Runs a seed in which older copies replace the data directories of nodes, and checks that the nodes that still
 /// respond agree.
 pub(super) fn run_seed(seed: u64, defect: Option<Defect>) -> ScenarioRun {
-    let ended = restored::run(seed, defect.into_iter().collect());
+    let ended = old_copies::run(seed, defect.into_iter().collect());
     let assessment = match &ended {
         Ok((ran, _)) if let Some(finding) = ran.findings.first() => Assessment::violated(finding.clone()),
         Ok((ran, _)) if ran.agrees() => Assessment::pass_if_observed(
