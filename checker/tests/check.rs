@@ -249,20 +249,20 @@ fn hard_to_check_key_does_not_hide_violation_on_other_key() {
     let verdict = check_registers(&history);
     assert_eq!(verdict.outcome, Outcome::Fail, "{}", verdict.detail);
     assert_eq!(verdict.findings[0].key.as_deref(), Some("b"));
+    assert!(verdict.detail.as_str().contains("1 undecided"), "{}", verdict.detail);
 }
 
-/// Builds the hardest kind of history: many indeterminate compare-and-sets over few values, and reads that only some
-/// order of most of them explains, or none.
+/// Builds the hardest kind of history: indeterminate compare-and-sets offer twenty ways from 1 to 2, and the reads need
+/// one more. A search finds that out for each subset of the ways.
 fn hard_history() -> History {
     let mut history = History::default();
-    for process in 0..40u32 {
-        let (from, to) = (i64::from(process * 7 % 11), i64::from(process * 5 % 13));
-        history
-            .invoke(process, "cas", cas("a", (from > 0).then_some(from), to + 1))
-            .info(process);
+    history.write(90, "a", 1);
+    let ways = (10..30).flat_map(|between| [(1, between), (between, 2), (2, 1)]);
+    for (process, (from, to)) in (0..).zip(ways) {
+        history.invoke(process, "cas", cas("a", Some(from), to)).info(process);
     }
-    for round in 0..20i64 {
-        history.read(90, "a", round * 3 % 13 + 1);
+    for _ in 0..21 {
+        history.read(90, "a", 1).read(90, "a", 2);
     }
     history
 }

@@ -29,7 +29,8 @@ pub(crate) struct ClosureNode<S> {
 impl<S: Spec> Wgl<'_, S> {
     /// Returns the states that can be reached from the last configuration on the path by indeterminate operations that
     /// begin before `deadline`, those with the fewest operations first, starting with the configuration itself. Of two
-    /// ways to one state, the one that uses a part of the other's operations is kept.
+    /// ways to one state, the one that uses a part of the other's operations is kept. Where values are known, the closure
+    /// only serves operations that exclude one value, and for those a single indeterminate operation is enough.
     ///
     /// A configuration has the same closure each time, so a search that comes back computes it again instead of keeping
     /// it. Returns `None` if the closure is too large.
@@ -39,7 +40,7 @@ impl<S: Spec> Wgl<'_, S> {
         let here = &self.path[self.path.len() - 1];
         let begun: Vec<(u32, u32)> = (0..self.prepared.unknown.len())
             .map(|class| (class as u32, self.count_available(class, deadline) as u32))
-            .filter(|&(class, begun)| begun > 0 && self.is_class_useful(class))
+            .filter(|&(_, begun)| begun > 0)
             .collect();
 
         let mut nodes = vec![ClosureNode {
@@ -50,7 +51,7 @@ impl<S: Spec> Wgl<'_, S> {
         let mut by_state: BTreeMap<u128, Vec<usize>> = BTreeMap::from([(here.state.fingerprint(), vec![0])]);
 
         let mut at = 0;
-        while at < nodes.len() {
+        while at < nodes.len() && (at == 0 || self.prepared.values.is_none()) {
             if nodes.len() > self.closure_states_max || at * begun.len() > ATTEMPTS_PER_STATE * self.closure_states_max
             {
                 return None;
@@ -93,10 +94,6 @@ impl<S: Spec> Wgl<'_, S> {
                     .and_then(|growth| growth.unreachable_value(&state, None))
                 {
                     self.record_missing_pinned_write(lost);
-                    continue;
-                }
-                if value != node.value && self.is_still_needed(node.value, 0, &node.classes) {
-                    self.record_missing_writer(node.value, &node.classes);
                     continue;
                 }
 

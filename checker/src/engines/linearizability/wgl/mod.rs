@@ -15,40 +15,43 @@
 //! - **Of identical open operations the one that ends first goes first**; any explanation can be rewritten so.
 //! - **Where many operations are open, those that make the value which the first end waits for are tried first**, then
 //!   the others in order of their ends.
-//! - **Indeterminate operations are linearized last**, only when nothing else leads on, and by breadth-first closure
-//!   over the states they lead to. A configuration that failed fails again wherever the operations that it lacked are
-//!   used up as well (`failure_cache`), which keeps *n* of them from costing 2^n.
-//! - **A value that is still to be observed and that nothing can make again is not overwritten.** This needs true
-//!   classes ([`Spec::class`]) and is off where a class is opaque. It needs no unique values, since it counts the
-//!   operations that can still make the value.
+//! - **Indeterminate operations are linearized last**, only when nothing else leads on: those that make a value which an
+//!   open operation observes (`chains`), or, where values are not known, by breadth-first closure over the states they
+//!   lead to. A configuration that failed fails again wherever the operations that it lacked are used up as well
+//!   (`failure_cache`), which keeps *n* of them from costing 2^n.
+//! - **A value that is still to be observed and that nothing can make again in time is not overwritten** (`lookahead`).
+//!   If only an indeterminate operation can, that step comes last too. This needs true classes ([`Spec::class`]) and is
+//!   off where a class is opaque. It needs no unique values.
 //! - **A state that cannot grow to a value that is still to be observed is abandoned at once** (`growth`), where
 //!   operations add to the current value. This needs no unique values either.
 //! - **States that nothing will observe before they are overwritten count as one** (`unobserved`), and no indeterminate
 //!   operation is linearized that leads to one.
-//! - **An indeterminate write whose value nothing will observe is not linearized.** The same order explains the rest
-//!   without it.
 //!
 //! In this example, three concurrent writes are followed by a read of 1:
 //!
 //! ```text
-//! write 1, write 2    pruned: the read needs 1, and nothing else writes it
-//! write 1, write 3    pruned for the same reason
-//! write 2, write 1    dead end: write 3 must still precede the read; remembered as ({write 1, write 2}, state 1)
+//! write 1             pruned: the other writes must precede the read, and nothing else writes 1
+//! write 2, write 1    pruned for the same reason
 //! write 2, write 3, write 1, read 1    a linearization
 //! ```
 //!
 //! Left out: lower bounds better than the first end; transactions, whose results concern several values.
 
+use itertools::Itertools as _;
+
 use super::{Answer, Entry, HardSpot, Partition, Search, initial};
 use crate::spec::Spec;
 
+mod chains;
 mod closure;
 pub(crate) mod failure_cache;
 mod growth;
+mod lookahead;
 mod open_operations;
 mod prepare;
 mod unobserved;
 
+use chains::Bans;
 use failure_cache::{FailureCache, MissingOperations};
 use growth::PendingValues;
 use open_operations::OpenOperations;
@@ -80,11 +83,17 @@ pub struct Wgl<'a, S: Spec> {
     used: Vec<u32>,
     /// Classes with linearized operations, in the order in which the first of each was linearized.
     used_classes: Vec<u32>,
+    /// The sum of `used`.
+    used_in_all: usize,
+    /// The calls of all indeterminate operations, sorted.
+    indeterminate_calls: Vec<u64>,
     failures: FailureCache,
     answer: Option<Answer>,
     steps: u64,
     deepest: usize,
     hard_spot: HardSpot,
+    /// The first observer that an operation would have stranded since the last step forward.
+    stranded: Option<u32>,
     /// Maximum number of states in one closure.
     closure_states_max: usize,
     /// True if a closure had more states. The search cannot go on then, and reports it as a lack of memory.
@@ -109,8 +118,19 @@ struct SearchFrame<S> {
     tried: TriedAlternatives,
     /// The indeterminate operations that were missed so far.
     lack: MissingOperations,
+    bans: Bans,
     /// The operations that led to the next configuration on the path.
     taken: Option<LinearizedStep>,
+}
+
+impl<S> SearchFrame<S> {
+    /// Notes that the configuration after the indeterminate operations `taken` fails, and which classes it runs out of.
+    fn record_failed_alternative(&mut self, taken: &[u32], lack: &[(u32, u32)]) {
+        self.lack.merge_from_child(taken, lack);
+        if matches!(self.tried, TriedAlternatives::Chains { .. }) {
+            self.bans.avoid(taken, lack);
+        }
+    }
 }
 
 /// The alternatives of a configuration that were tried. Required operations are numbered and tried in order of their
@@ -121,6 +141,8 @@ enum TriedAlternatives {
     Nothing,
     /// Required operations below this one: first those that make the awaited value, then the others.
     Directly { leading: bool, below: u32 },
+    /// Required operations before the last one, after every chain that leads to them, and some chains to the last one.
+    Chains { last: Option<u32> },
     /// Required operations below this one, after the indeterminate ones that lead to the `node`-th node of the closure.
     Indeterminate { node: usize, below: u32 },
     /// All of them, or none since the configuration is known to fail.
@@ -146,17 +168,8 @@ impl<'a, S: Spec> Wgl<'a, S> {
             .map(|operation| (partition.entries[operation.entry as usize].call, operation.end))
             .collect();
 
-        let phantom = prepared.values.as_ref().and_then(|values| values.find_phantom());
-        let hard_spot = HardSpot {
-            blocked: phantom.and_then(|value| {
-                let observer = prepared.required.iter().find(|operation| operation.observes == value);
-                observer.map(|operation| operation.entry)
-            }),
-            ..HardSpot::default()
-        };
-
         let opens = OpenOperations::new(spans, std::mem::take(&mut prepared.by_call));
-        Self {
+        let mut search = Self {
             partition,
             unobserved: (prepared
                 .grows
@@ -171,24 +184,36 @@ impl<'a, S: Spec> Wgl<'a, S> {
                 reads_before: 0,
                 tried: TriedAlternatives::Nothing,
                 lack: MissingOperations::default(),
+                bans: Bans::default(),
                 taken: None,
             }],
             reads: Vec::new(),
             used: vec![0; prepared.unknown.len()],
             used_classes: Vec::new(),
+            used_in_all: 0,
+            indeterminate_calls: (prepared.unknown.iter().flat_map(|class| &class.calls))
+                .copied()
+                .sorted_unstable()
+                .collect(),
             failures: FailureCache::default(),
-            // No order can explain a read of a value that nothing writes.
-            answer: phantom.map(|_| Answer::NotLinearizable),
+            answer: None,
             steps: 0,
             deepest: 0,
-            hard_spot,
+            hard_spot: HardSpot::default(),
+            stranded: None,
             closure_states_max: closure::states_max(0),
             overflowed: false,
             open: Vec::new(),
             twin_seen: vec![0; partition.entries.len()],
             scan: 0,
             prepared,
+        };
+
+        if let Some(observer) = search.find_phantom() {
+            search.answer = Some(Answer::NotLinearizable);
+            search.hard_spot.blocked = Some(search.required_operation(observer).entry);
         }
+        search
     }
 
     /// Allows closures as large as a memory limit does, so that raising the limit helps a search that overflowed.
@@ -250,23 +275,22 @@ impl<'a, S: Spec> Wgl<'a, S> {
                     below: 0,
                 };
             }
-            TriedAlternatives::Directly { .. } | TriedAlternatives::Indeterminate { .. } => {}
+            TriedAlternatives::Directly { .. }
+            | TriedAlternatives::Chains { .. }
+            | TriedAlternatives::Indeterminate { .. } => {}
         }
 
         if let TriedAlternatives::Directly { leading, below } = self.path[top].tried {
             if self.descend_by_required(leading, below) {
                 return true;
             }
-            // Node 0 of the closure is the configuration itself.
-            self.path[top].tried = TriedAlternatives::Indeterminate { node: 1, below: 0 };
+            self.path[top].tried = TriedAlternatives::Chains { last: None };
         }
 
-        if let TriedAlternatives::Indeterminate { node, below } = self.path[top].tried
-            && !self.prepared.unknown.is_empty()
-        {
+        if !self.prepared.unknown.is_empty() {
             let deadline = self.collect_open_operations();
-            let open = std::mem::take(&mut self.open);
-            let has_advanced = self.descend_by_indeterminate(node, below, &open, deadline);
+            let mut open = std::mem::take(&mut self.open);
+            let has_advanced = self.descend_by_indeterminate(&mut open, deadline);
             self.open = open;
             if has_advanced {
                 return true;
@@ -301,6 +325,11 @@ impl<'a, S: Spec> Wgl<'a, S> {
                 {
                     continue;
                 }
+                if let [Some(observer), _] | [_, Some(observer)] = self.stranded_observers(value, op_index) {
+                    self.steps += 1;
+                    self.stranded.get_or_insert(observer);
+                    continue;
+                }
                 if let Some((state, value)) = self.try_linearize(&base, value, &[], op_index) {
                     self.path[top].tried = TriedAlternatives::Directly {
                         leading,
@@ -318,10 +347,34 @@ impl<'a, S: Spec> Wgl<'a, S> {
         }
     }
 
-    /// Goes on by linearizing indeterminate operations, then a required one: from the `node`-th state on that they lead
-    /// to, and there from `below` on. Also returns true if there are too many such states.
-    fn descend_by_indeterminate(&mut self, node: usize, mut below: u32, open: &[u32], deadline: u64) -> bool {
+    /// Goes on by linearizing indeterminate operations, and then one of the `open` ones.
+    fn descend_by_indeterminate(&mut self, open: &mut Vec<u32>, deadline: u64) -> bool {
+        let tried = self.path[self.path.len() - 1].tried;
+        if self.prepared.values.is_some() {
+            if let TriedAlternatives::Chains { last } = tried
+                && self.descend_by_chain(last, open, deadline)
+            {
+                return true;
+            }
+            open.retain(|&op_index| self.required_operation(op_index).observes == NONE);
+        }
+
+        // An overwrite would erase the effect of the indeterminate operations before it, and `descend_by_required` has
+        // already tried it without them.
+        open.retain(|&op_index| !self.required_operation(op_index).overwrites);
+        let (node, below) = match tried {
+            TriedAlternatives::Indeterminate { node, below } => (node, below),
+            // Node 0 of the closure is the configuration itself.
+            _ => (1, 0),
+        };
+        !open.is_empty() && self.descend_by_closure(node, below, open, deadline)
+    }
+
+    /// Goes on from the `node`-th state on that indeterminate operations lead to, and there from the required operation
+    /// `below` on. Also returns true if there are too many such states.
+    fn descend_by_closure(&mut self, node: usize, mut below: u32, open: &[u32], deadline: u64) -> bool {
         let top = self.path.len() - 1;
+        self.path[top].tried = TriedAlternatives::Indeterminate { node, below };
         let Some(nodes) = self.indeterminate_closure(deadline) else {
             self.overflowed = true;
             return true;
@@ -329,11 +382,6 @@ impl<'a, S: Spec> Wgl<'a, S> {
 
         for (index, from) in nodes.iter().enumerate().skip(node) {
             for &op_index in open.iter().filter(|&&op_index| op_index >= below) {
-                // An overwrite would erase the effect of the indeterminate operations before it, and
-                // `descend_by_required` has already tried it without them.
-                if index > 0 && self.required_operation(op_index).overwrites {
-                    continue;
-                }
                 if let Some((state, value)) = self.try_linearize(&from.state, from.value, &from.classes, op_index) {
                     self.path[top].tried = TriedAlternatives::Indeterminate {
                         node: index,
@@ -429,28 +477,20 @@ impl<'a, S: Spec> Wgl<'a, S> {
             return None;
         }
 
-        let RequiredOperation {
-            entry, observes, makes, ..
-        } = *self.required_operation(op_index);
+        let RequiredOperation { entry, makes, .. } = *self.required_operation(op_index);
         if let Some(lost) = (self.growth.as_ref()).and_then(|growth| growth.unreachable_value(&next, Some(entry))) {
             self.record_missing_pinned_write(lost);
             return None;
         }
 
         let next_value = if makes == NONE { value } else { makes };
-        // Overwriting a value that nothing can write again would strand the reads of it that are still to come.
-        if next_value != value && self.is_still_needed(value, u32::from(observes == value), indeterminate) {
-            self.record_missing_writer(value, indeterminate);
-            return None;
-        }
-
         if !self.failures.is_empty() {
             let top = self.path.len() - 1;
             let key = self.path[top].linearized
                 ^ self.required_operation(op_index).zobrist_hash()
                 ^ self.state_key(&next, Some(op_index));
             if let Some(lack) = self.failures.rules_out(key, &self.used, indeterminate) {
-                self.path[top].lack.merge_from_child(indeterminate, lack);
+                self.path[top].record_failed_alternative(indeterminate, lack);
                 return None;
             }
         }
@@ -480,31 +520,6 @@ impl<'a, S: Spec> Wgl<'a, S> {
         }
     }
 
-    /// Notes that an indeterminate operation that makes `value` again would let the last configuration go on, once
-    /// operations of the classes `indeterminate` are linearized.
-    fn record_missing_writer(&mut self, value: u32, indeterminate: &[u32]) {
-        let top = self.path.len() - 1;
-        for (class, unknown) in (0u32..).zip(&self.prepared.unknown) {
-            if unknown.makes == value {
-                let on_the_way = indeterminate.iter().filter(|&&other| other == class).count();
-                let used = unknown.entries.len() - on_the_way;
-                self.path[top].lack.record_exhausted(class, used as u32);
-            }
-        }
-    }
-
-    /// Returns true if more than `observed` required operations are still to observe a value that nothing can make
-    /// again once operations of the classes `indeterminate` are linearized.
-    fn is_still_needed(&self, value: u32, observed: u32, indeterminate: &[u32]) -> bool {
-        self.prepared.values.as_ref().is_some_and(|values| {
-            let made = || {
-                let makes = |class: &&u32| self.prepared.unknown[**class as usize].makes == value;
-                indeterminate.iter().filter(makes).count() as u32
-            };
-            values.observers[value as usize] > observed && values.makers[value as usize] == made()
-        })
-    }
-
     /// Linearizes operations, and appends the configuration after them to the path.
     fn push_configuration(&mut self, indeterminate: Vec<u32>, op_index: u32, state: S, value: u32) {
         for &class in &indeterminate {
@@ -515,6 +530,8 @@ impl<'a, S: Spec> Wgl<'a, S> {
             self.used[class as usize] += 1;
         }
 
+        self.used_in_all += indeterminate.len();
+        self.stranded = None;
         self.update_required_counts(op_index, -1);
         self.opens.linearize(op_index);
 
@@ -531,6 +548,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
             reads_before: self.reads.len(),
             tried: TriedAlternatives::Nothing,
             lack: MissingOperations::default(),
+            bans: Bans::default(),
             taken: None,
         });
     }
@@ -538,23 +556,19 @@ impl<'a, S: Spec> Wgl<'a, S> {
     /// Notes that a required operation is linearized (a `change` of -1) or taken back (1).
     fn update_required_counts(&mut self, op_index: u32, change: i32) {
         let operation = *self.required_operation(op_index);
-        self.update_value_counts(operation.entry, operation.observes, operation.makes, change);
+        if let Some(growth) = &mut self.growth {
+            growth.update_counts(operation.entry, change);
+        }
+        if let Some(values) = &mut self.prepared.values {
+            values.update(op_index, &operation, change < 0);
+        }
     }
 
     /// Does the same for the next unused operation of an indeterminate class.
     fn update_indeterminate_counts(&mut self, class: u32, change: i32) {
-        let unknown = &self.prepared.unknown[class as usize];
-        let entry = unknown.entries[self.used[class as usize] as usize];
-        self.update_value_counts(entry, NONE, unknown.makes, change);
-    }
-
-    /// Updates how many operations are still to observe and to make each value.
-    fn update_value_counts(&mut self, entry: u32, observes: u32, makes: u32, change: i32) {
         if let Some(growth) = &mut self.growth {
-            growth.update_counts(entry, change);
-        }
-        if let Some(values) = &mut self.prepared.values {
-            values.update_counts(observes, makes, change);
+            let unknown = &self.prepared.unknown[class as usize];
+            growth.update_counts(unknown.entries[self.used[class as usize] as usize], change);
         }
     }
 
@@ -581,13 +595,12 @@ impl<'a, S: Spec> Wgl<'a, S> {
         let Some(taken) = parent.taken.take() else { return false };
         // The parent inherits the classes that its child ran out of. Otherwise its cached failure would also prune
         // paths that still have operations of those classes.
-        parent
-            .lack
-            .merge_from_child(&taken.indeterminate, frame.lack.as_slice());
+        parent.record_failed_alternative(&taken.indeterminate, frame.lack.as_slice());
 
         // Undo `push_configuration`, in reverse order.
         self.opens.pop_configuration();
         self.update_required_counts(taken.required, 1);
+        self.used_in_all -= taken.indeterminate.len();
         for &class in taken.indeterminate.iter().rev() {
             self.used[class as usize] -= 1;
             self.update_indeterminate_counts(class, 1);
@@ -597,20 +610,6 @@ impl<'a, S: Spec> Wgl<'a, S> {
             }
         }
         true
-    }
-
-    /// Returns true if linearizing an operation of this class can still make a difference: an operation that is left
-    /// observes the value that it makes, or may compare with it.
-    fn is_class_useful(&self, class: u32) -> bool {
-        let makes = self.prepared.unknown[class as usize].makes;
-        match &self.prepared.values {
-            Some(values) if makes != NONE => {
-                values.observers[makes as usize] > 0
-                    || values.compared_indeterminate[makes as usize]
-                    || values.any_but_one
-            }
-            _ => true,
-        }
     }
 
     /// Records the deepest dead end, since the violation is usually there and not where the search finally stops.
@@ -623,18 +622,11 @@ impl<'a, S: Spec> Wgl<'a, S> {
         self.deepest = linearized;
         let deadline = self.opens.deadline();
         self.hard_spot = HardSpot {
-            blocked: self
-                .opens
-                .current_operations()
-                .first()
-                .map(|&op_index| self.required_operation(op_index).entry),
+            blocked: (self.stranded.or(self.opens.current_operations().first().copied()))
+                .map(|op_index| self.required_operation(op_index).entry),
             open: self.opens.current_operations().len(),
-            in_doubt: (0..self.prepared.unknown.len())
-                .map(|class| {
-                    self.count_available(class, deadline)
-                        .saturating_sub(self.used[class] as usize)
-                })
-                .sum(),
+            in_doubt: (self.indeterminate_calls.partition_point(|call| *call < deadline))
+                .saturating_sub(self.used_in_all),
         };
     }
 

@@ -1,10 +1,9 @@
 //! Indexes a partition before the search: identical operations, classes of indeterminate ones, and the operations that
 //! make and observe each value.
 
-use std::collections::BTreeMap;
-
 use tribunal_history::Value;
 
+use super::lookahead::ValueUses;
 use crate::engines::linearizability::{FastHashMap, Partition, initial};
 use crate::spec::{Class, Spec};
 use crate::support::random::Draw;
@@ -22,10 +21,12 @@ pub(crate) struct IndexedPartition {
     pub by_call: Vec<u32>,
     /// The indeterminate entries, with equal operations grouped.
     pub unknown: Vec<IndeterminateClass>,
+    /// The classes that make each value, in order of their first calls.
+    classes_by_value: FastHashMap<u32, Vec<u32>>,
     /// True if an operation adds to the current value.
     pub grows: bool,
     /// The makers and observers of each value; `None` if the effect of an operation is not known.
-    pub values: Option<ValueCounts>,
+    pub values: Option<ValueUses>,
 }
 
 /// An operation that must be linearized.
@@ -65,42 +66,12 @@ pub(crate) struct IndeterminateClass {
     pub entries: Vec<u32>,
     /// Their calls.
     pub calls: Vec<u64>,
+    /// The value that they need to take effect, or `NONE`.
+    pub observes: u32,
     /// The value that they make if they take effect, or `NONE`.
     pub makes: u32,
     /// True if the state after one does not depend on the state before it.
     pub overwrites: bool,
-}
-
-/// The makers and observers of each value, by its number.
-#[derive(Debug)]
-pub(crate) struct ValueCounts {
-    /// The number of required operations not yet linearized that observe the value.
-    pub observers: Vec<u32>,
-    /// The number of operations not yet linearized, required or indeterminate, that may make the value.
-    pub makers: Vec<u32>,
-    /// True if an indeterminate operation compares with the value.
-    pub compared_indeterminate: Vec<bool>,
-    /// True if an operation needs the object to hold any value but a certain one, so that a value may be needed that
-    /// nothing observes.
-    pub any_but_one: bool,
-    /// The initial value.
-    pub initial: u32,
-}
-
-impl ValueCounts {
-    /// Adds `change` to the observers of one value and the makers of another; either may be `NONE`.
-    pub(crate) fn update_counts(&mut self, observes: u32, makes: u32, change: i32) {
-        let observers = self.observers.get_mut(observes as usize);
-        for count in observers.into_iter().chain(self.makers.get_mut(makes as usize)) {
-            *count = count.strict_add_signed(change);
-        }
-    }
-
-    /// Returns a value that must be observed and that nothing ever makes, if there is one.
-    pub(crate) fn find_phantom(&self) -> Option<u32> {
-        (0..self.observers.len() as u32)
-            .find(|&v| self.observers[v as usize] > 0 && self.makers[v as usize] == 0 && v != self.initial)
-    }
 }
 
 impl IndexedPartition {
@@ -109,11 +80,10 @@ impl IndexedPartition {
         let mut numbers = ValueNumbering::default();
         let initial = numbers.intern(&initial::<S>(&partition.entries).value());
         let mut known = true;
-        let mut any_but_one = false;
         let mut grows = false;
         let mut required = Vec::with_capacity(partition.entries.len());
         let mut unknown: Vec<IndeterminateClass> = Vec::new();
-        let mut compared: Vec<u32> = Vec::new();
+        let mut classes_by_value: FastHashMap<u32, Vec<u32>> = FastHashMap::default();
 
         // Operations with the same input and result are classified once, and share an entry here.
         let mut kinds: Vec<RequiredOperation> = Vec::new();
@@ -123,7 +93,6 @@ impl IndexedPartition {
             let twin = *twins.entry((&entry.op, &entry.ret)).or_insert_with(|| {
                 let class = entry.class();
                 known &= !class.hides_values();
-                any_but_one |= matches!(class, Class::Differs(_));
                 grows |= matches!(class, Class::Grow(_));
                 kinds.push(RequiredOperation {
                     entry: NONE,
@@ -146,9 +115,12 @@ impl IndexedPartition {
             } else if !kind.reads {
                 // An indeterminate read changes nothing and says nothing.
                 let class = *classes.entry(&entry.op).or_insert_with(|| {
+                    let makers = classes_by_value.entry(kind.makes).or_default();
+                    makers.push(unknown.len() as u32);
                     unknown.push(IndeterminateClass {
                         entries: Vec::new(),
                         calls: Vec::new(),
+                        observes: kind.observes,
                         makes: kind.makes,
                         overwrites: kind.overwrites,
                     });
@@ -156,9 +128,6 @@ impl IndexedPartition {
                 });
                 unknown[class].entries.push(index as u32);
                 unknown[class].calls.push(entry.call);
-                if kind.observes != NONE {
-                    compared.push(kind.observes);
-                }
             }
         }
 
@@ -173,39 +142,26 @@ impl IndexedPartition {
             partition.entries[required[*r as usize].entry as usize].call
         });
 
-        let values = known.then(|| {
-            let mut values = ValueCounts {
-                observers: vec![0; numbers.0.len()],
-                makers: vec![0; numbers.0.len()],
-                compared_indeterminate: vec![false; numbers.0.len()],
-                any_but_one,
-                initial,
-            };
-            for operation in &required {
-                values.update_counts(operation.observes, operation.makes, 1);
-            }
-            for class in unknown.iter().filter(|class| class.makes != NONE) {
-                values.makers[class.makes as usize] += class.entries.len() as u32;
-            }
-            for value in compared {
-                values.compared_indeterminate[value as usize] = true;
-            }
-            values
-        });
-
+        let values = known.then(|| ValueUses::new(&required, &by_entry, numbers.0.len(), initial));
         Self {
             required,
             by_call: by_entry,
             unknown,
+            classes_by_value,
             grows,
             values,
         }
+    }
+
+    /// Returns the classes of indeterminate operations that make a value, in order of their first calls.
+    pub(crate) fn classes_that_make(&self, value: u32) -> &[u32] {
+        self.classes_by_value.get(&value).map_or(&[], Vec::as_slice)
     }
 }
 
 /// Assigns a number to each value.
 #[derive(Default)]
-struct ValueNumbering(BTreeMap<Value, u32>);
+struct ValueNumbering(FastHashMap<Value, u32>);
 
 impl ValueNumbering {
     fn intern(&mut self, value: &Value) -> u32 {
