@@ -73,9 +73,16 @@ fn check(input: &HistoryInput, request: &CheckRequest, monitor: &dyn CheckMonito
         .map_or(EXIT_USAGE, |decision| exit_code(check.evaluate(&decision).0))
 }
 
-fn streaming(request: &CheckRequest, operations_explained_max: u64) -> CheckRequest {
+fn compact(request: &CheckRequest) -> CheckRequest {
     let mut request = request.clone();
     request.thresholds.events_held_max = 1;
+    request
+}
+
+/// Without memory for a compact form, the online engine gets its turn.
+fn streaming(request: &CheckRequest, operations_explained_max: u64) -> CheckRequest {
+    let mut request = compact(request);
+    request.thresholds.memory_bytes_max = 0;
     request.thresholds.operations_explained_max = operations_explained_max;
     request
 }
@@ -94,6 +101,7 @@ fn codes_by_path(file: &Path, request: &CheckRequest) -> Vec<(&'static str, u8)>
     let input = &HistoryInput::locate(file).expect("a history");
     let mut codes = vec![
         ("file", check(input, request, limits)),
+        ("compact", check(input, &compact(request), limits)),
         ("stream", check(input, &streaming(request, u64::MAX), limits)),
         ("stream and one key", check(input, &streaming(request, 0), limits)),
     ];
@@ -155,7 +163,7 @@ fn every_path_gives_the_known_verdict() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 
     // A path that rejected everything would agree with any verdict.
-    assert_eq!(counts.len(), 8, "{counts:?}");
+    assert_eq!(counts.len(), 9, "{counts:?}");
     assert!(counts.values().flatten().all(|count| *count >= 15), "{counts:?}");
 }
 

@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, bail, ensure};
 use tribunal_checker::Consistency;
+use tribunal_checker::incremental::OnlineCheck;
 use tribunal_checker::online::{self, Followed, Reason, Violation};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::text::listed;
@@ -14,7 +15,7 @@ use super::follow_inference::Inferred;
 
 use super::resolve::ResolvedHistory;
 use super::witness::WitnessSearch;
-use tribunal_harness::checks::streamed::OnlineCheck;
+use tribunal_harness::checks::streamed::HistoryCounts;
 
 /// The result of following a history to its end.
 #[derive(Clone, Debug)]
@@ -131,7 +132,7 @@ impl HistoryCheck<'_> {
 
         history.settings.specification = Some(specification.clone());
         let (outcome, reason) = self.evaluate(&Decision {
-            counts: check.totals(),
+            counts: HistoryCounts::of_totals(check.totals()),
             ..Decision::new(&history.settings, verdict, Vec::new())
         });
         Ok(FollowResult {

@@ -12,7 +12,7 @@ use tribunal_history::{Event, Seq};
 use super::HistoryCheck;
 use super::infer::infer_specification;
 use super::resolve::ResolvedHistory;
-use tribunal_harness::checks::streamed::OnlineCheck;
+use tribunal_checker::incremental::OnlineCheck;
 
 /// Number of events from which the specification is inferred.
 const EVENTS_MAX: usize = 10_000;

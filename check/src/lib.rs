@@ -25,13 +25,11 @@ mod model;
 mod readings;
 mod recorded;
 mod recording;
-mod registers;
 mod report;
 mod resolve;
 mod source;
 mod streaming;
 mod timeline;
-mod transactions;
 mod witness;
 
 use std::path::PathBuf;
@@ -131,10 +129,12 @@ impl std::str::FromStr for InitialState {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Thresholds {
-    /// Most events that are loaded without trying a stream first.
+    /// Most events that are loaded so that the page can show all operations next to the faults.
     pub events_held_max: u64,
     /// Most operations that are loaded to explain a violation. Of a longer history, only the violated key is loaded.
     pub operations_explained_max: u64,
+    /// Most memory that the checker plans with while it reads a history, in bytes, whatever its limit is.
+    pub memory_bytes_max: u64,
 }
 
 impl Default for Thresholds {
@@ -142,6 +142,7 @@ impl Default for Thresholds {
         Self {
             events_held_max: EVENTS_HELD_MAX,
             operations_explained_max: 2_000_000,
+            memory_bytes_max: u64::MAX,
         }
     }
 }

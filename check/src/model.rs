@@ -9,7 +9,7 @@ use super::decide::Decision;
 use super::readings::SilentMonitor;
 use super::resolve::ResolvedHistory;
 use super::{CheckEvent, CheckRequest, HistoryCheck};
-use tribunal_harness::checks::ties::has_ties;
+use tribunal_checker::incremental::has_ties;
 use tribunal_harness::config::ExternalModel;
 
 /// Most other readings of a file that are offered to a model.

@@ -1,20 +1,22 @@
 //! Checks a long history while it is read. That only saves memory and time: a stream gives the verdict that the loaded
 //! history would get, or the history is loaded after all.
 
-use tribunal_checker::transactions::LongHistory;
+use tribunal_checker::incremental::IncrementalCheck;
 use tribunal_history::Event;
 use tribunal_history::import::Stream;
 use tribunal_history::import::guess::guess_own;
-use tribunal_reports::FaultSuccesses;
 
 use super::decide::Decision;
 use super::resolve::ResolvedHistory;
 use super::source::has_single_client;
-use super::{CheckEvent, HistoryCheck, transactions};
-use tribunal_harness::checks::streamed::{self, OnlineCheck, StreamedHistory, StreamingResult};
+use super::{CheckEvent, HistoryCheck};
+use tribunal_harness::checks::streamed::{self, StreamedHistory, StreamingResult};
 
-/// Number of events at the beginning of a long history that errors are injected into. A shorter one is always loaded.
-pub(super) const SAMPLE_EVENTS: u64 = 10_000;
+/// Most events of a history whose page shows all operations in any case. Such a history is loaded.
+pub(super) const SHOWN_EVENTS_MAX: u64 = 10_000;
+
+/// Number of events at the beginning of a longer history that tell what it is. Errors are injected into them.
+const FIRST_EVENTS: u64 = 2_000;
 
 /// A history that was read to its end.
 pub(super) enum ReadHistory {
@@ -24,12 +26,6 @@ pub(super) enum ReadHistory {
     Loaded(Vec<Event>),
 }
 
-enum StreamEngine {
-    Transactions(Box<LongHistory>),
-    Revisions,
-    Online(Box<OnlineCheck>),
-}
-
 impl HistoryCheck<'_> {
     pub(super) fn read_or_stream(&self, history: &mut ResolvedHistory<'_>) -> anyhow::Result<ReadHistory> {
         if history.is_of_watches() {
@@ -37,36 +33,28 @@ impl HistoryCheck<'_> {
         }
 
         let held_max = self.request.thresholds.events_held_max;
-        let is_long = history.stream.length() > Some(held_max);
-        if is_long {
+        let length = history.stream.length();
+        let first_max = match length > Some(SHOWN_EVENTS_MAX.min(held_max)) {
+            true => FIRST_EVENTS.min(held_max),
+            false => held_max,
+        };
+        let first = history.stream.by_ref().take(first_max as usize + 1);
+        let mut events: Vec<Event> = first.collect::<Result<_, _>>()?;
+        if length.unwrap_or(events.len() as u64) > held_max {
             self.monitor.notify(CheckEvent::Long);
         }
-        if history.stream.length() > Some(SAMPLE_EVENTS.min(held_max))
-            && let Some(specification) = &history.settings.specification
-            && let Some(decision) = self.confirm_registers(history, specification, || self.reopen(history))?
-        {
-            return Ok(ReadHistory::Decided(decision));
-        }
 
-        // A history that is known to be long is not loaded beyond the sample.
-        let first_max = if is_long { SAMPLE_EVENTS.min(held_max) } else { held_max } as usize;
-        let mut events: Vec<Event> = history.stream.by_ref().take(first_max + 1).collect::<Result<_, _>>()?;
-
-        if events.len() > first_max {
-            if !is_long {
-                self.monitor.notify(CheckEvent::Long);
-            }
-            if let Some((specification, engine)) = self.select_engine(history, &events) {
-                let mut read = self.stream(history, specification.clone(), engine, events)?;
-                // Tribunal's own formats try the stream first, whose memory does not grow with the history.
-                if read.is_none() && history.stream.format().is_own() {
-                    let confirmed = self.confirm_registers(history, &specification, || self.reopen(history))?;
-                    read = confirmed.map(ReadHistory::Decided);
+        if events.len() as u64 > first_max {
+            match self.incremental_check(history, &events) {
+                Some(check) => match self.stream(history, check, events)? {
+                    ReadHistory::Loaded(all) => events = all,
+                    decided => return Ok(decided),
+                },
+                None => {
+                    while let Some(event) = history.stream.next_event()? {
+                        events.push(event);
+                    }
                 }
-                return read.map_or_else(|| self.load_again(history, None).map(ReadHistory::Loaded), Ok);
-            }
-            while let Some(event) = history.stream.next_event()? {
-                events.push(event);
             }
         }
         if !events.is_sorted_by_key(Event::seq) {
@@ -94,8 +82,8 @@ impl HistoryCheck<'_> {
         })
     }
 
-    /// Returns the specification and the engine for a history that begins with `first`, if a stream can check it.
-    fn select_engine(&self, history: &ResolvedHistory<'_>, first: &[Event]) -> Option<(String, StreamEngine)> {
+    /// Returns the check of a history that begins with `first`, unless all events are needed.
+    fn incremental_check(&self, history: &ResolvedHistory<'_>, first: &[Event]) -> Option<IncrementalCheck> {
         let suggested = || guess_own(first).certain().filter(|_| history.stream.format().is_own());
         let specification = history.settings.specification.as_deref().or_else(suggested)?;
         let model = history.model();
@@ -107,65 +95,72 @@ impl HistoryCheck<'_> {
             return None;
         }
 
-        let engine = match LongHistory::new(specification, model) {
-            Some(long) => StreamEngine::Transactions(Box::new(long)),
-            None if specification == "etcd-kv" && model.is_none() => StreamEngine::Revisions,
-            None => StreamEngine::Online(Box::new(OnlineCheck::new(specification, model)?)),
-        };
-        Some((specification.to_owned(), engine))
+        let memory_bytes = self.monitor.limits().memory_bytes;
+        let memory_bytes = memory_bytes.min(self.request.thresholds.memory_bytes_max);
+        let mut check = IncrementalCheck::new(specification, model, memory_bytes)?;
+        check.reserve(history.stream.length().unwrap_or(0) as usize);
+        Some(check)
     }
 
-    /// Checks the events `first` and the rest of the stream. Returns `None` if that does not decide the history.
+    /// Checks the events `first` and the rest of the stream, or loads them if that does not decide the history.
     fn stream(
         &self,
         history: &mut ResolvedHistory<'_>,
-        specification: String,
-        engine: StreamEngine,
-        first: Vec<Event>,
-    ) -> anyhow::Result<Option<ReadHistory>> {
+        check: IncrementalCheck,
+        mut first: Vec<Event>,
+    ) -> anyhow::Result<ReadHistory> {
         let mut settings = history.settings.clone();
-        settings.specification = Some(specification.clone());
-        let to_decision = |streamed: StreamedHistory, fault_successes, sample| Decision {
+        settings.specification = Some(check.specification().to_owned());
+        let held_max = self.request.thresholds.events_held_max;
+        let shows_faults = history.stream.length().is_some_and(|length| length <= held_max);
+
+        let mut unread = Some(&first[..]);
+        let result = streamed::check::<anyhow::Error>(check, &|| self.monitor.limits(), &mut |accept| {
+            let first = unread.take();
+            if first.is_none() {
+                history.stream = self.reopen(history)?;
+            }
+            let is_accepted = first
+                .into_iter()
+                .flatten()
+                .all(|event| (is_operation(event) || !shows_faults) && accept(event, None));
+            Ok(is_accepted
+                && history.stream.all_transactions(&mut |event, value| {
+                    (is_operation(event) || !shows_faults) && accept(event, value)
+                })?)
+        })?;
+
+        let to_decision = |streamed: StreamedHistory| Decision {
             is_whole: false,
             counts: streamed.counted,
-            fault_successes,
-            sample,
+            fault_successes: streamed.fault_successes,
+            sample: streamed.sample,
             ..Decision::new(&settings, streamed.judgement, streamed.marks)
         };
-
-        let limits = self.monitor.limits();
-        let rest = &mut history.stream;
-        let mut successes = FaultSuccesses::default();
-        let streamed = match engine {
-            StreamEngine::Transactions(mut long) => {
-                long.reserve(rest.length().unwrap_or(0) as usize);
-                let checked = transactions::check_streaming(*long, &first, rest, &limits)?;
-                let checked =
-                    checked.filter(|(streamed, _)| !transactions::needs_lost_write_check(&specification, streamed));
-                return Ok(checked
-                    .map(|(streamed, successes)| ReadHistory::Decided(to_decision(streamed, successes, Some(first)))));
-            }
-            StreamEngine::Revisions => {
-                match streamed::check_etcd(successes.observe(first.into_iter().map(Ok).chain(rest)), &limits)? {
-                    StreamingResult::Holds(streamed) => Some(*streamed),
-                    StreamingResult::Violated(_) | StreamingResult::Open => None,
+        Ok(match result {
+            StreamingResult::NeedsEvents(Some(events)) => ReadHistory::Loaded(events),
+            StreamingResult::NeedsEvents(None) => ReadHistory::Loaded(self.load_again(history, None)?),
+            StreamingResult::Decided(mut streamed) => {
+                // Errors in transactions are injected into short windows, so any part of the history will do.
+                if streamed.judgement.consistency.is_of_transactions() {
+                    first.truncate(SHOWN_EVENTS_MAX as usize);
+                    streamed.sample = Some(first);
                 }
+                ReadHistory::Decided(to_decision(*streamed))
             }
-            StreamEngine::Online(online) => {
-                online.check_all(successes.observe(first.into_iter().map(Ok).chain(rest)))?
+            StreamingResult::Violated(streamed) => {
+                let finding = streamed.judgement.findings.first();
+                if let Some(finding) = finding.filter(|_| !self.has_other_readings(history)) {
+                    self.monitor
+                        .notify(CheckEvent::Violated(finding.full_sentence().as_str()));
+                }
+                ReadHistory::Violated(to_decision(*streamed))
             }
-        };
-
-        let Some(decision) = streamed.map(|streamed| to_decision(streamed, successes, None)) else {
-            return Ok(None);
-        };
-        let Some(finding) = decision.verdict.findings.first() else {
-            return Ok(Some(ReadHistory::Decided(decision)));
-        };
-        if !self.has_other_readings(history) {
-            self.monitor
-                .notify(CheckEvent::Violated(finding.full_sentence().as_str()));
-        }
-        Ok(Some(ReadHistory::Violated(decision)))
+        })
     }
+}
+
+/// Returns true for an invocation or a completion.
+pub(super) fn is_operation(event: &Event) -> bool {
+    matches!(event, Event::Invoke(_) | Event::Ok(_) | Event::Fail(_) | Event::Info(_))
 }

@@ -4,13 +4,13 @@ use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use tribunal_checker::long_registers::LongRegisters;
 use tribunal_history::{Event, Finding, Seq};
 
 use super::HistoryCheck;
 use super::decide::Decision;
 use super::resolve::ResolvedHistory;
-use super::streaming::SAMPLE_EVENTS;
+use super::streaming::{SHOWN_EVENTS_MAX, is_operation};
+use tribunal_harness::checks::streamed::EVENTS_HELD_MAX;
 use tribunal_harness::output::recheck::TimelinePart;
 
 /// Number of events around the first finding, or at the beginning of a valid history.
@@ -26,22 +26,24 @@ impl HistoryCheck<'_> {
         history: &ResolvedHistory<'_>,
         decision: &Decision,
     ) -> anyhow::Result<Option<TimelinePart>> {
-        let is_operation = |event: &Event| !matches!(event.into(), tribunal_history::EventView::Other(_));
         let findings = &decision.verdict.findings;
-        // Faults and phases are drawn with the operations during them, and other findings with the rest of their object.
-        let is_plain =
-            decision.events.iter().all(is_operation) && LongRegisters::new(&decision.verdict.specification).is_some();
+        if decision.is_whole || decision.events.iter().any(is_operation) {
+            // Faults and phases are drawn with the operations during them, as long as those are not too many.
+            let shown_max = match decision.events.iter().all(is_operation) {
+                true => SHOWN_EVENTS_MAX,
+                false => EVENTS_HELD_MAX,
+            };
+            if decision.events.len() as u64 <= shown_max {
+                return Ok(None);
+            }
+        }
 
-        if decision.events.iter().any(is_operation) {
-            let is_cut = is_plain && decision.events.len() as u64 > SAMPLE_EVENTS;
-            let events = decision.events.iter().map(Ok::<_, !>);
-            return Ok(is_cut.then(|| select(events, findings)).transpose()?);
-        }
-        if decision.is_whole || !is_plain && findings.is_empty() {
-            return Ok(None);
-        }
-        let mut part = select(self.reopen(history)?, findings)?;
-        part.events.extend(decision.events.iter().cloned());
+        let mut part = match decision.events.iter().any(is_operation) {
+            true => select(decision.events.iter().map(Ok::<_, !>), findings)?,
+            false => select(self.reopen(history)?, findings)?,
+        };
+        let marks = decision.events.iter().filter(|event| !is_operation(event));
+        part.events.extend(marks.cloned());
         part.events.sort_by_key(Event::seq);
         Ok(Some(part))
     }

@@ -80,12 +80,15 @@
 
 // `spec` has the specifications, `engines` the searches, `guarantees` and `etcd` the checks, `explanations` the
 // counterexamples, and `synthetic` generated histories. `verdict` defines the inputs and results of all checks, and
-// `initial` starts them from a value. `etcd/requests/mod.rs` explains how the specifications of etcd use `spec/etcd_kv/`.
+// `initial` starts them from a value. `incremental` checks a history without loading it, where that is possible.
+// `etcd/requests/mod.rs` explains how the specifications of etcd use `spec/etcd_kv/`.
 mod consistency;
 mod engines;
 mod etcd;
 mod explanations;
 mod guarantees;
+#[doc(hidden)]
+pub mod incremental;
 #[doc(hidden)]
 pub mod initial;
 pub mod model;
@@ -109,7 +112,7 @@ pub use self::{
     engines::{linearizability, online},
     etcd::{leases, locks, requests, revisions, watches},
     explanations::{explain, minimise},
-    guarantees::{convergence, durability, long_registers, transactions},
+    guarantees::{convergence, durability, transactions},
     support::budget,
     synthetic::{generate, sensitivity},
 };

@@ -2,6 +2,7 @@
 //! the whole crate: a new file is a module here. Tests that try every order of many histories are in `every_order`.
 
 mod anomaly_classes;
+mod chains;
 mod check;
 mod definitions;
 mod differential;
@@ -18,6 +19,7 @@ mod minimise;
 mod published_histories;
 mod queues;
 mod revisions;
+mod scaling;
 mod sensitivity;
 mod serializable_reads;
 #[path = "support/small.rs"]

@@ -1,6 +1,13 @@
-//! Findings about append-only strings: missing tokens, and tokens that no operation can have appended.
+//! Appended strings: their rewriting as a register, and findings about missing tokens and about tokens that no operation
+//! can have appended.
 
+use crate::small::{HistoryOdds, rounds, small_history_with_size};
 use crate::support::History;
+use tribunal_checker::budget::Budget;
+use tribunal_checker::generate::Draw;
+use tribunal_checker::linearizability::rounds::{Decision, decide};
+use tribunal_checker::linearizability::{Entry, Partition, brute, strings};
+use tribunal_checker::spec::{Kv, kv};
 use tribunal_checker::{Options, check};
 use tribunal_history::{AnomalyClass, Finding, Value};
 
@@ -116,4 +123,69 @@ fn ambiguous_tokens_give_generic_finding() {
         assert_eq!(finding.class, AnomalyClass::NotLinearizable, "{steps:?}");
         assert_eq!(finding.operations.len(), steps.len());
     }
+}
+
+/// Returns a history in which appends are unique, and some reads are stale or have their parts mixed up.
+fn random_strings(draw: &mut Draw) -> Vec<Entry<Kv>> {
+    // Tokens that end themselves, tokens that begin other ones, and tokens that consist of other ones.
+    let style = draw.below(3);
+    let token = |number: usize| match style {
+        0 => format!("{number},"),
+        1 => format!(",{}", "1".repeat(number)),
+        _ => format!("{number:b}"),
+    };
+    let (operations, clients) = (2 + draw.below(9), 1 + draw.below(4));
+    let odds = HistoryOdds::any(draw);
+    let mut entries = small_history_with_size::<Kv>(draw, operations, clients, odds, |draw, number| kv::Op {
+        key: "k".into(),
+        action: match draw.below(12) {
+            0..4 => kv::Action::Get,
+            4 => kv::Action::Put(token(number).into()),
+            5 => kv::Action::Put(token(draw.below(3) as usize).into()),
+            6 => kv::Action::Delete,
+            _ => kv::Action::Append(token(number).into()),
+        },
+    });
+
+    let spoils = draw.percent(50);
+    for entry in &mut entries {
+        if spoils && matches!(entry.ret, Some(kv::Ret::Text(_))) && draw.percent(50) {
+            let parts: String = (0..draw.below(4))
+                .map(|_| token(draw.below(operations) as usize))
+                .collect();
+            entry.ret = Some(kv::Ret::Text(parts.into()));
+        }
+    }
+    entries
+}
+
+#[test]
+fn string_as_register_matches_brute_force() {
+    let mut draw = Draw::new(1);
+    let mut rewritten = [0, 0];
+    for round in 0..2 * rounds() {
+        let entries = random_strings(&mut draw);
+        let partitions = [Partition::new(None, &entries)];
+        let Some(register) = strings::as_register(&partitions[0].entries) else {
+            continue;
+        };
+        let Some(expected) = brute::by_sets(&entries, 20_000) else {
+            continue;
+        };
+        rewritten[usize::from(expected)] += 1;
+        assert_eq!(
+            brute::by_sets(&register, usize::MAX),
+            Some(expected),
+            "round {round}: {entries:#?}"
+        );
+
+        // This also replays the register's order on the string.
+        let decided = decide(&partitions, &mut Budget::new(u64::MAX, None, u64::MAX));
+        match &decided.decisions[0] {
+            Decision::Linearizable(_) if expected => {}
+            Decision::NotLinearizable if !expected => {}
+            other => panic!("round {round}: {other:?} for {entries:#?}"),
+        }
+    }
+    assert!(rewritten.iter().all(|count| *count > rounds() / 8), "{rewritten:?}");
 }

@@ -228,14 +228,6 @@ impl FaultSuccesses {
         }
     }
 
-    /// Counts events as they are read.
-    pub fn observe<E>(
-        &mut self,
-        events: impl Iterator<Item = Result<Event, E>>,
-    ) -> impl Iterator<Item = Result<Event, E>> {
-        events.inspect(|event| event.iter().for_each(|event| self.add(event)))
-    }
-
     /// Corrects summaries that were made without all operations. Faults that were not counted here stay as they are.
     pub fn apply_to(&self, faults: &mut [FaultSummary]) {
         for fault in faults {

@@ -7,11 +7,11 @@
 //! |---|---|
 //! | `revision_order` | `etcd-requests`, and `etcd-kv` with revisions |
 //! | `zones` | registers with unique values |
+//! | `strings` | strings whose appends are all different, by passing them on as a register |
 //! | `queues` | FIFO queues with unique values |
 //! | `chain` | grow-only sets, in one step per operation |
 //! | `elements` | sets in which a read lacks an element that was added earlier |
 //! | `greedy` | valid histories of any kind, by trying a single order; strings and sets with two contradicting reads |
-//! | `decide_by_short_search` | strings and sets with up to 512 operations, by a short search without preparation |
 //! | `window` | violations that one write and the operations after it prove |
 //! | `wgl` | everything else, by depth-first search |
 //!

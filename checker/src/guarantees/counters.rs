@@ -7,9 +7,8 @@
 //! The bounds do not prove linearizability, which is NP-hard here: a read between them may be no sum of the additions.
 //! If a short search does not decide it, the verdict is on [`Consistency::CounterBounds`] and says so.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use itertools::Itertools as _;
 use tribunal_history::operation::pair;
 use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, text};
@@ -19,17 +18,16 @@ use crate::engines::entries::parse_erased_entries;
 use crate::engines::linearizability::initial;
 use crate::engines::online::first_illegal_entry;
 use crate::explanations::explain::{Anomaly, describe_client, to_drawn_operation};
-use crate::guarantees::objects::{check_objects, check_paired_operations};
+use crate::guarantees::objects::{check_objects, check_paired_operations, check_within_budget};
 use crate::spec::counter::{Op, Ret};
 use crate::spec::erased::{Partition, Reader, restore};
-use crate::spec::{Counter, Entry, Erased, Recorded as _, Spec as _, fields};
+use crate::spec::{Counter, Entry, Erased, Recorded as _, Spec as _};
+use crate::support::budget::Budget;
 use crate::verdict::{CheckError, HistoryVerdict, Options, format_key_count};
 
-/// Steps of the search unless linearizability was requested by name: in all, and for each operation.
-const STEPS: [u64; 2] = [1 << 21, 33];
-
-/// Most operations for which that search is tried.
-const SEARCHED_MAX: usize = 200_000;
+/// Steps of the search unless linearizability was requested by name: without progress, and more for each operation.
+const STALLED_STEPS: u64 = 1 << 21;
+const STEPS_EACH: u64 = 33;
 
 /// Most operations in a history whose violation is also minimized by a search.
 const SHORT_MAX: usize = 500;
@@ -59,23 +57,16 @@ pub(crate) fn check_counter_history(
             options,
         )
     };
-    let mut bounded = scan(operations.len() > SEARCHED_MAX)?;
-    let steps = options.steps.min(STEPS[0] + STEPS[1] * operations.len() as u64);
-    let search = |operations: &[Operation], steps| {
-        check_paired_operations(
-            reader,
-            events,
-            operations,
-            &Options {
-                steps,
-                ..options.clone()
-            },
-        )
+    let mut bounded = scan(false)?;
+    let steps = options.steps.min(STALLED_STEPS + STEPS_EACH * operations.len() as u64);
+    let search = |steps| {
+        let budget = Budget::new(steps, options.time, options.memory_bytes).yielding_after(STALLED_STEPS);
+        check_within_budget(reader, events, &operations, options, budget)
     };
     if bounded.outcome == Outcome::Fail {
         // In a short history, a search may find a few operations that are enough to show the violation.
         if operations.len() <= SHORT_MAX {
-            for better in search(&operations, steps / 16)?.findings {
+            for better in search(steps / 16)?.findings {
                 let is_small = better.minimised.proved_again && better.operations.len() <= SHOWN_MAX + 2;
                 if let Some(own) = bounded
                     .findings
@@ -92,48 +83,18 @@ pub(crate) fn check_counter_history(
         return Ok(bounded);
     }
     if options.consistency.is_some() {
-        return search(&operations, options.steps);
+        return check_paired_operations(reader, events, &operations, options);
     }
-    if operations.len() <= SEARCHED_MAX {
-        let searched = search(&operations, steps)?;
-        if searched.outcome != Outcome::Unknown {
-            return Ok(searched);
-        }
-        bounded = scan(true)?;
-    } else {
-        let searched = search(&operations_on_short_keys(&operations), steps)?;
-        if searched.outcome == Outcome::Fail {
-            bounded.detail = bounded.describe_counts();
-            bounded.set_outcome(Outcome::Fail, "no order of the increments explains the reads");
-            bounded.findings = searched.findings;
-        }
+    let searched = search(steps)?;
+    if searched.outcome != Outcome::Unknown {
+        return Ok(searched);
     }
+    bounded = scan(true)?;
     if bounded.outcome == Outcome::Fail {
         return Ok(bounded);
     }
     bounded.detail += "; linearizability was not decided (use --consistency linearizable for a longer search)";
     Ok(bounded.for_model(Consistency::CounterBounds))
-}
-
-/// Returns the operations on as many keys as can be searched, so that a long key hides no violation on a short one.
-fn operations_on_short_keys(operations: &[Operation]) -> Vec<Operation> {
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for operation in operations {
-        *counts.entry(fields::operation_key(operation)).or_default() += 1;
-    }
-
-    let shortest_first = counts.into_iter().sorted_by_key(|(_, count)| *count);
-    let keys: BTreeSet<&str> = shortest_first
-        .scan(0, |total, (key, count)| {
-            *total += count;
-            (*total <= SEARCHED_MAX).then_some(key)
-        })
-        .collect();
-    operations
-        .iter()
-        .filter(|one| keys.contains(fields::operation_key(one)))
-        .cloned()
-        .collect()
 }
 
 /// Returns the first read that no order explains, as far as a single pass over the operations can tell.

@@ -12,8 +12,6 @@ pub(crate) mod counters;
 #[doc(hidden)]
 pub mod durability;
 pub(crate) mod invariants;
-#[doc(hidden)]
-pub mod long_registers;
 pub(crate) mod maelstrom;
 pub(crate) mod objects;
 pub(crate) mod sets;

@@ -23,7 +23,8 @@ use crate::support::budget::{Budget, Limit};
 use crate::support::sort::sort_by_number;
 use crate::verdict::{CheckError, HistoryVerdict, NOTHING_OBSERVED, Options, ensure_supported_model, format_key_count};
 
-/// Steps for finding the time of an object's violation, which takes a binary search over its prefixes.
+/// Steps for finding the time of an object's violation, which takes a binary search over its prefixes. They are added to
+/// the steps for shrinking, so that a long object is reduced as far as a short one.
 const ORDERING_STEPS_PER_OPERATION: u64 = 300;
 
 /// Checks a history of objects against linearizability or a weaker model.
@@ -47,6 +48,17 @@ pub(crate) fn check_paired_operations(
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
     let clock = Budget::new(options.steps, options.time, options.memory_bytes);
+    check_within_budget(reader, events, operations, options, clock)
+}
+
+/// Like [`check_paired_operations`], with `clock` in place of the limits of the search in `options`.
+pub(crate) fn check_within_budget(
+    reader: &dyn Reader,
+    events: &[Event],
+    operations: &[Operation],
+    options: &Options,
+    clock: Budget,
+) -> Result<HistoryVerdict, CheckError> {
     let checked = match COMPILED.iter().find(|(own, _)| own() == reader.specification()) {
         Some((_, decide)) => decide(operations, clock.clone())?,
         None => {
@@ -120,7 +132,9 @@ pub(crate) fn verdict_with_findings(
             (Some(time), Some(left)) => (left / (shown - index) as u32).max(time / 20),
             _ => Duration::MAX,
         };
-        let minimal = minimise(&object.entries, options.minimise_steps, time);
+        let steps = options.minimise_steps;
+        let steps = steps.saturating_add(steps.min(ORDERING_STEPS_PER_OPERATION) * object.entries.len() as u64);
+        let minimal = minimise(&object.entries, steps, time);
         verdict.steps += minimal.steps;
         if minimal.proved_again == Some(false) {
             errors.push(format!(

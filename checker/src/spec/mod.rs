@@ -24,6 +24,8 @@ pub mod kv;
 pub mod multi_register;
 pub mod mutex;
 pub(crate) mod named_mutex;
+#[doc(hidden)]
+pub mod numbered;
 pub mod reentrant_mutex;
 pub mod register;
 pub mod set;
@@ -175,7 +177,8 @@ pub trait Spec: Clone + Eq + Hash + Default + Send + Sync + 'static {
     }
 }
 
-/// The effect of an operation on the value of an object. Every variant but `Opaque` is a guarantee.
+/// The effect of an operation on the value of an object. Every variant but `Opaque` is a guarantee. If no operation is
+/// `Opaque` or `Grow`, two states with the same value must allow the same results.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Class {
     /// Leaves the state unchanged. With a value: legal only where the object holds it.

@@ -17,6 +17,7 @@ pub struct Budget {
     started: Instant,
     time: Option<Duration>,
     memory_bytes_max: u64,
+    stalled_steps_max: u64,
 }
 
 /// The limit that was reached first.
@@ -59,7 +60,21 @@ impl Budget {
             started: Instant::now(),
             time,
             memory_bytes_max,
+            stalled_steps_max: u64::MAX,
         }
+    }
+
+    /// Ends a search that takes this many steps without getting further, for a check that has a fallback.
+    pub(crate) fn yielding_after(self, stalled_steps_max: u64) -> Self {
+        Self {
+            stalled_steps_max,
+            ..self
+        }
+    }
+
+    /// Returns true if a search must end after this many steps without progress.
+    pub(crate) fn is_stalled_after(&self, steps: u64) -> bool {
+        steps > self.stalled_steps_max
     }
 
     /// Returns a budget of at most `steps` steps with the same deadline and memory limit.

@@ -53,8 +53,6 @@ pub struct Stuck {
     /// The entry that contradicts an earlier one, or else the one that could not be linearized at the furthest point,
     /// if any.
     pub blocked: Option<u32>,
-    /// True if some operation adds to the current value.
-    pub grows: bool,
     /// True if no order exists ([`prefix_conflict`]). Otherwise a search may still find one.
     pub is_refuted: bool,
 }
@@ -84,7 +82,6 @@ pub fn walk<S: Spec>(entries: &[&Entry<S>]) -> (Result<Vec<u32>, Stuck>, u64) {
         true => Ok(walk.order),
         false => Err(Stuck {
             is_refuted: walk.detect_nearby_conflict(),
-            grows: walk.grows == Some(true),
             blocked: walk.refuted_at.or(walk.blocked_entry()),
         }),
     };
@@ -439,7 +436,8 @@ impl<S: Spec> GreedySearch<'_, S> {
         let was_admitted = |entry: &u32| (*entry as usize) < choice.admitted;
         if choice.admitted < self.admitted {
             self.open.retain(was_admitted);
-            self.indeterminate.retain(was_admitted);
+            let kept = self.indeterminate.partition_point(was_admitted);
+            self.indeterminate.truncate(kept);
             self.admitted = choice.admitted;
         }
 

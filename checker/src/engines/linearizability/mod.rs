@@ -13,10 +13,11 @@
 //! A and B alone are linearizable, in the order A, B. With C they are not: C began after B had ended, so it must follow
 //! both, and by then the register holds 1.
 //!
-//! Each engine is a module. [`zones`], [`queues`] and `chain` decide at once what meets their preconditions, [`greedy`] tries
-//! the greedy linearization, `wgl` searches the rest, and [`rounds`] shares a budget among the searches of all
-//! partitions. [`elements`], [`prefix_conflict`] and [`window`] refute a history by a part of it. The results are not
-//! trusted: [`certificate`] replays an order, and [`brute`] checks small counterexamples again.
+//! Each engine is a module. [`zones`], [`queues`] and `chain` decide at once what meets their preconditions, [`strings`]
+//! turns appends into operations of a register, [`greedy`] tries the greedy linearization, `wgl` searches the rest, and
+//! [`rounds`] shares a budget among the searches of all partitions. [`elements`], [`prefix_conflict`] and [`window`] refute
+//! a history by a part of it. The results are not trusted: [`certificate`] replays an order, and [`brute`] checks small
+//! counterexamples again.
 
 use std::borrow::Borrow;
 
@@ -32,6 +33,7 @@ pub mod prefix_conflict;
 pub mod queues;
 pub mod revision_order;
 pub mod rounds;
+pub mod strings;
 pub(crate) mod wgl;
 pub mod window;
 pub mod zones;

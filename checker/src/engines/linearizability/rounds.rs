@@ -21,11 +21,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
-use super::greedy::Stuck;
 use super::keys::cpu_count;
 use super::{
     Answer, CertificateError, Entry, HardSpot, Linearization, Partition, Search, Wgl, chain, elements, greedy, queues,
-    window, zones,
+    strings, window, zones,
 };
 use crate::spec::erased::{self, erase};
 use crate::spec::{Erased, Spec};
@@ -38,10 +37,6 @@ const FIRST_ROUND_STEPS: u64 = 1 << 14;
 /// Minimum number of steps for each operation in a round. Correct histories with five values and 20 clients, which are
 /// hard, take up to 11 for each operation; a second search that begins before that only costs.
 const STEPS_EACH_MIN: u64 = 24;
-
-/// Maximum number of operations in a short partition, and the steps of the short search that it gets first.
-const SHORT_MAX: usize = 512;
-const SHORT_SEARCH_STEPS: u64 = 1 << 11;
 
 /// The decision on one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +68,13 @@ impl Decision {
             Answer::NotLinearizable => Self::NotLinearizable,
         }
     }
+
+    /// Replays the order of a rewritten history on the original one, so that a pass does not rest on the rewriting.
+    fn replay_on<S: Spec>(&mut self, original: &[&Entry<S>]) {
+        if let Self::Linearizable(order) = self {
+            *self = Self::from_engine_result(original, Answer::Linearizable(order.to_vec()));
+        }
+    }
 }
 
 impl From<Answer<Linearization>> for Decision {
@@ -100,6 +102,8 @@ pub enum Engine {
     Revisions,
     /// Clusters of different values ([`zones`]).
     Zones,
+    /// The order of appends in the reads of a string ([`strings`]).
+    Strings,
     /// Prefixes of a list ([`super::prefix_conflict`]).
     Lists,
     /// The order of a queue ([`queues`]).
@@ -117,6 +121,7 @@ impl fmt::Display for Engine {
         f.pad(match self {
             Self::Revisions => "revisions",
             Self::Zones => "zones",
+            Self::Strings => "strings",
             Self::Lists => "lists",
             Self::Queues => "queues",
             Self::Elements => "elements",
@@ -142,43 +147,37 @@ pub fn decide<S: Spec>(partitions: &[Partition<'_, S>], budget: &mut Budget) -> 
         &mut (0..partitions.len()),
         use_threads,
         budget,
-        &|index: usize, budget: &mut Budget| match budget.reached(0) {
-            None => (index, decide_before_rounds(&partitions[index], budget)),
-            Some(_) => (index, Err(None)),
-        },
+        &|index: usize, budget: &mut Budget| (index, decide_before_rounds(&partitions[index].entries, budget)),
     );
 
-    let mut undecided: Vec<UndecidedPartition> = Vec::new();
+    let mut undecided: Vec<(usize, UndecidedPartition)> = Vec::new();
     let mut decided = DecidedPartitions {
         decisions: partitions.iter().map(|_| None).collect(),
         engines: BTreeSet::new(),
         illegal: false,
     };
-    let is_budget_spent = budget.reached(0).is_some();
     for (index, quick_result) in quick_results {
         match quick_result {
             Ok((decision, engine)) => decided.record_decision(index, decision, engine),
-            Err(blocked) => undecided.push(UndecidedPartition {
-                index,
-                // No round runs once the budget is spent, so the entries need not be copied.
-                entries: match is_budget_spent {
-                    true => Vec::new(),
-                    false => partitions[index].entries.iter().map(|entry| erase(entry)).collect(),
-                },
-                blocked,
-            }),
+            Err(pending) => undecided.push((index, pending)),
         }
     }
 
     // Threads return their results in any order.
-    undecided.sort_by_key(|pending| pending.index);
-    search_in_rounds(&undecided, decided, budget)
+    undecided.sort_by_key(|(index, _)| *index);
+    let mut all = search_in_rounds(&undecided, decided, budget);
+    for (index, _) in undecided.iter().filter(|(_, pending)| pending.is_rewritten) {
+        all.decisions[*index].replay_on(&partitions[*index].entries);
+    }
+    all
 }
 
 /// A partition that must be searched.
+#[derive(Default)]
 struct UndecidedPartition {
-    index: usize,
     entries: Vec<erased::Entry>,
+    /// True if the entries are those of a register that stands for a string.
+    is_rewritten: bool,
     /// The entry that the greedy linearization could not get past, if it was tried.
     blocked: Option<u32>,
 }
@@ -202,19 +201,19 @@ impl DecidedPartitions {
 
 /// Searches the undecided partitions in rounds.
 fn search_in_rounds(
-    undecided: &[UndecidedPartition],
+    undecided: &[(usize, UndecidedPartition)],
     mut decided: DecidedPartitions,
     budget: &mut Budget,
 ) -> Decisions {
     let mut limit = budget.reached(0);
     let partitions: Vec<erased::Partition<'_>> = undecided
         .iter()
-        .map(|pending| Partition::new(None, &pending.entries))
+        .map(|(_, pending)| Partition::new(None, &pending.entries))
         .collect();
     let mut searches: Vec<PartitionSearch<'_>> = undecided
         .iter()
         .zip(&partitions)
-        .map(|(pending, partition)| PartitionSearch::new(pending, partition))
+        .map(|((index, pending), partition)| PartitionSearch::new(*index, pending.blocked, partition))
         .collect();
 
     // One violation settles the verdict, but every partition gets one round, so that the report names the easy ones.
@@ -278,19 +277,22 @@ struct PartitionSearch<'a> {
     blocked: Option<u32>,
     /// Steps spent on parts of the history.
     window_steps: u64,
+    /// The steps of the search when it last got further.
+    steps_at_progress: u64,
 }
 
 /// Steps between two checks of the clock and the memory.
 const STEPS_BETWEEN_CHECKS: u64 = 1 << 15;
 
 impl<'a> PartitionSearch<'a> {
-    fn new(undecided: &UndecidedPartition, partition: &'a erased::Partition<'a>) -> Self {
+    fn new(index: usize, blocked: Option<u32>, partition: &'a erased::Partition<'a>) -> Self {
         Self {
-            index: undecided.index,
+            index,
             partition,
             search: None,
-            blocked: undecided.blocked,
+            blocked,
             window_steps: 0,
+            steps_at_progress: 0,
         }
     }
 
@@ -312,6 +314,7 @@ impl<'a> PartitionSearch<'a> {
         let until = search.steps().saturating_add(steps);
         while search.steps() < until {
             let before = search.steps();
+            let hard_spot = search.hard_spot();
             let answer = search.advance((until - before).min(STEPS_BETWEEN_CHECKS).min(budget.steps_left()));
             budget.spend(search.steps() - before);
 
@@ -320,6 +323,11 @@ impl<'a> PartitionSearch<'a> {
             }
             if let Some(limit) = budget.reached(held.saturating_add(search.memory_bytes())) {
                 return Err(limit);
+            }
+            if search.hard_spot() != hard_spot {
+                self.steps_at_progress = search.steps();
+            } else if budget.is_stalled_after(search.steps() - self.steps_at_progress) {
+                return Err(Limit::Steps);
             }
         }
         Ok(None)
@@ -474,16 +482,19 @@ fn first_round_steps(operations: usize) -> u64 {
 
 /// Returns the steps that `decide_before_rounds` may take for this many operations.
 fn max_steps_before_rounds(operations: usize) -> u64 {
-    greedy_steps(operations) + 2 * SHORT_SEARCH_STEPS + first_round_steps(operations)
+    greedy_steps(operations) + first_round_steps(operations)
 }
 
-/// Tries the specialized engines, the greedy linearization, a short search and a window, in that order. If none
-/// decides, returns the entry that the greedy linearization could not get past, if it was tried.
+/// Tries the specialized engines, the greedy linearization and a window, in that order.
 fn decide_before_rounds<S: Spec>(
-    partition: &Partition<'_, S>,
+    entries: &[&Entry<S>],
     budget: &mut Budget,
-) -> Result<(Decision, Engine), Option<u32>> {
-    let entries = &partition.entries;
+) -> Result<(Decision, Engine), UndecidedPartition> {
+    // No round runs once the budget is spent, so the entries need not be copied.
+    if budget.reached(0).is_some() {
+        return Err(UndecidedPartition::default());
+    }
+
     // Each specialized engine returns `None` if it cannot decide these operations.
     let decided = zones::decide(entries).map(|answer| (answer, Engine::Zones));
     let decided = decided.or_else(|| queues::decide(entries).map(|answer| (answer, Engine::Queues)));
@@ -501,9 +512,24 @@ fn decide_before_rounds<S: Spec>(
         return Ok((answer.into(), engine));
     }
 
+    if let Some(register) = strings::as_register(entries) {
+        let (mut decision, _) =
+            decide_before_rounds(&Vec::from_iter(&register), budget).map_err(|pending| UndecidedPartition {
+                is_rewritten: true,
+                ..pending
+            })?;
+        decision.replay_on(entries);
+        return Ok((decision, Engine::Strings));
+    }
+
+    let undecided = |blocked| UndecidedPartition {
+        entries: entries.iter().map(|entry| erase(entry)).collect(),
+        is_rewritten: false,
+        blocked,
+    };
     if budget.steps_left() < greedy_steps(entries.len()) {
         // The few steps that are left are for a search that can say what was hard.
-        return Err(None);
+        return Err(undecided(None));
     }
 
     let (order, steps) = greedy::walk(entries);
@@ -514,29 +540,11 @@ fn decide_before_rounds<S: Spec>(
             Engine::Greedy,
         )),
         Err(stuck) if stuck.is_refuted => Ok((Decision::NotLinearizable, Engine::Lists)),
-        Err(stuck) => decide_by_short_search(entries, stuck, budget)
-            .or_else(|| refute_by_window(entries, stuck.blocked?, budget))
-            .ok_or(stuck.blocked),
+        Err(stuck) => (stuck
+            .blocked
+            .and_then(|blocked| refute_by_window(entries, blocked, budget)))
+        .ok_or_else(|| undecided(stuck.blocked)),
     }
-}
-
-/// Decides a short partition by a short search. Returns `None` if the partition is long, or harder than that.
-fn decide_by_short_search<S: Spec>(
-    entries: &[&Entry<S>],
-    stuck: Stuck,
-    budget: &mut Budget,
-) -> Option<(Decision, Engine)> {
-    // If nothing grows, a part of the history is likely to contradict itself, which is tried next.
-    if !stuck.grows || entries.len() > SHORT_MAX || budget.steps_left() < 2 * SHORT_SEARCH_STEPS {
-        return None;
-    }
-
-    let erased: Vec<erased::Entry> = entries.iter().map(|entry| erase(entry)).collect();
-    let partition = Partition::new(None, &erased);
-    let mut search = Wgl::new(&partition);
-    let answer = search.advance(SHORT_SEARCH_STEPS);
-    budget.spend(search.steps());
-    Some((Decision::from_engine_result(entries, answer?), Engine::DepthFirst))
 }
 
 /// Tries the part of the history where the greedy linearization got stuck, for as many steps as a search gets in its

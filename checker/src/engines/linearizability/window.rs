@@ -13,7 +13,7 @@
 //! Each part has all indeterminate operations to itself. A search through the whole history must also try all ways of
 //! saving them up earlier.
 
-use super::{Answer, Entry, Partition, Search, Wgl};
+use super::{Answer, Entry, Partition, Search, Wgl, queues, strings, zones};
 use crate::spec::erased::{self, erase};
 use crate::spec::{Class, Spec};
 
@@ -39,11 +39,9 @@ pub fn refutes<S: Spec>(
             break;
         };
         let erased: Vec<erased::Entry> = part.iter().map(erase).collect();
-        let partition = Partition::new(None, &erased);
-        let mut search = Wgl::new(&partition);
-        let answer = search.advance(steps_max - steps);
-        steps += search.steps();
-        if answer == Some(Answer::NotLinearizable) {
+        let (is_illegal, taken) = proves_illegal(&erased, steps_max - steps);
+        steps += taken;
+        if is_illegal {
             return (Some(part), steps);
         }
         if steps >= steps_max {
@@ -51,6 +49,23 @@ pub fn refutes<S: Spec>(
         }
     }
     (None, steps)
+}
+
+/// Returns true if an engine proves within about `steps_max` that a part of a history has no linearization, and the steps
+/// of its search.
+pub(crate) fn proves_illegal(part: &[erased::Entry], steps_max: u64) -> (bool, u64) {
+    let partition = Partition::new(None, part);
+    let entries = &partition.entries;
+    if let Some(answer) = zones::decide(entries).or_else(|| queues::decide(entries)) {
+        return (answer == Answer::NotLinearizable, 0);
+    }
+    if let Some(register) = strings::as_register(entries) {
+        return proves_illegal(&register.iter().map(erase).collect::<Vec<_>>(), steps_max);
+    }
+
+    let mut search = Wgl::new(&partition);
+    let answer = search.advance(steps_max);
+    (answer == Some(Answer::NotLinearizable), search.steps())
 }
 
 /// Returns the part that begins with `write` and goes on after the end of `blocked` for as long as it took to get

@@ -28,11 +28,9 @@
 //! value is made twice, the initial one included. The verdict *not linearizable* rests on the classes alone. An order
 //! is replayed before it is returned, so a specification that refuses more than its classes say goes to another engine.
 
-use std::collections::HashMap;
-
 use tribunal_history::Value;
 
-use super::{Answer, Entry, Linearization, initial};
+use super::{Answer, Entry, FastHashMap, Linearization, initial};
 use crate::spec::{Class, Spec};
 
 /// Decides these entries, which are in order of invocation; returns `None` if the precondition does not hold.
@@ -83,7 +81,7 @@ struct ValueNumbering {
     clusters: Vec<ValueCluster>,
     /// The numbers of small integers, kept separately since most histories count their values.
     small: Vec<u32>,
-    others: HashMap<Value, u32>,
+    others: FastHashMap<Value, u32>,
 }
 
 impl ValueNumbering {
@@ -91,7 +89,7 @@ impl ValueNumbering {
         let mut numbers = Self {
             clusters: Vec::with_capacity(operations / 2),
             small: vec![NONE; 2 * operations],
-            others: HashMap::new(),
+            others: FastHashMap::default(),
         };
         numbers.number_of(initial);
         numbers

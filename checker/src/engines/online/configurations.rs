@@ -59,6 +59,7 @@ pub(crate) struct Configurations {
     /// The highest revision in any answer.
     newest: u64,
     steps_left: usize,
+    steps_taken: u64,
     /// Number of operations since past states were dropped.
     past: usize,
 }
@@ -181,7 +182,7 @@ impl Configurations {
             }
         }
         if work.is_empty() && !done.is_empty() {
-            self.steps_left = self.steps_left.saturating_sub(closure.steps);
+            self.spend(closure.steps);
             self.all = done;
             self.drop_used_indeterminates();
             return Ok(());
@@ -200,7 +201,7 @@ impl Configurations {
                 self.expand_configuration(&mut closure, &from);
             }
         }
-        self.steps_left = self.steps_left.saturating_sub(closure.steps);
+        self.spend(closure.steps);
         self.is_complete &= !closure.is_cut;
         let ClosureSearch { mut done, finished, .. } = closure;
         done.retain(|configuration| finished.is_undominated(configuration.key(), &configuration.used));
@@ -218,6 +219,11 @@ impl Configurations {
         self.all = done;
         self.drop_used_indeterminates();
         Ok(())
+    }
+
+    fn spend(&mut self, steps: usize) {
+        self.steps_left = self.steps_left.saturating_sub(steps);
+        self.steps_taken += steps as u64;
     }
 
     /// Linearizes operations in the order of their revisions, until the one with the requested bit is linearized or the
@@ -440,6 +446,7 @@ impl ObjectChecker for Configurations {
             is_complete: true,
             newest: 0,
             steps_left: STEPS_MAX,
+            steps_taken: 0,
             past: 0,
         }
     }
@@ -495,6 +502,10 @@ impl ObjectChecker for Configurations {
                 .for_each(|configuration| configuration.state.forget_past());
         }
         Ok(())
+    }
+
+    fn steps(&self) -> u64 {
+        self.steps_taken
     }
 
     fn remembered(&self) -> usize {

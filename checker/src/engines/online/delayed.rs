@@ -45,6 +45,11 @@ pub(crate) trait ObjectChecker: Clone + Send {
 
     /// Returns the number of items in memory.
     fn remembered(&self) -> usize;
+
+    /// Returns the steps that its search has taken since it was resumed.
+    fn steps(&self) -> u64 {
+        0
+    }
 }
 
 /// Maximum number of events that wait for the outcome of one operation. Clients wait a second or so for a response, and
@@ -56,6 +61,11 @@ const SWEEP_AT_MIN: usize = 1 << 16;
 
 /// Maximum number of objects in memory.
 const OBJECTS_MAX: usize = 1 << 23;
+
+/// Steps for each operation, and for the beginning, beyond which a check counts as stalled. A search of the whole
+/// history takes fewer, since it follows one configuration and not all of them.
+const STALLED_STEPS_EACH: u64 = 32;
+const STALLED_STEPS_MIN: u64 = 1 << 18;
 
 /// Follows all objects of a history, each as a `T`.
 #[derive(Clone)]
@@ -78,6 +88,7 @@ pub(crate) struct DelayedChecker<T: ObjectChecker> {
     late: BTreeMap<u64, Operation>,
     previous: Option<Seq>,
     followed: Followed,
+    steps: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,6 +132,7 @@ impl<T: ObjectChecker> DelayedChecker<T> {
             late: BTreeMap::new(),
             previous: None,
             followed: Followed::default(),
+            steps: 0,
         }
     }
 
@@ -314,7 +326,10 @@ impl<T: ObjectChecker> DelayedChecker<T> {
             }
             ObjectSlot::Over => return Ok(()),
         };
-        match act(&mut object) {
+        let steps_before = object.steps();
+        let result = act(&mut object);
+        self.steps += object.steps() - steps_before;
+        match result {
             Ok(()) => {}
             Err(StopReason::Violated(reason)) => return Err(reason),
             Err(StopReason::GivenUp) => {
@@ -365,6 +380,10 @@ impl<T: ObjectChecker> Follow for DelayedChecker<T> {
             }
         }
         std::iter::from_fn(|| self.check_ready_events()).collect()
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.followed.given_up > 0 || self.steps > STALLED_STEPS_MIN + STALLED_STEPS_EACH * self.followed.operations
     }
 
     fn followed(&self) -> Followed {

@@ -81,6 +81,9 @@ pub trait Follow: Send {
         Vec::new()
     }
 
+    /// Returns true if an object was given up, or if its steps are so many that another engine would be faster.
+    fn is_stalled(&self) -> bool;
+
     /// Returns statistics on the history so far.
     fn followed(&self) -> Followed;
 }

@@ -390,6 +390,10 @@ impl<S: Words> Follow for Zones<S> {
         }
     }
 
+    fn is_stalled(&self) -> bool {
+        self.followed.given_up > 0
+    }
+
     fn followed(&self) -> Followed {
         let by_order = self.objects.iter().filter(|object| object.zones.is_none());
         // Operations that still wait are checked as if the history ended here.

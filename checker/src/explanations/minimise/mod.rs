@@ -36,9 +36,7 @@ use itertools::Itertools;
 use tribunal_history::Value;
 
 use crate::engines::linearizability;
-use crate::engines::linearizability::{
-    Answer, Search, Wgl, brute, chain, elements, greedy, initial, queues, window, zones,
-};
+use crate::engines::linearizability::{brute, chain, elements, greedy, initial, window};
 use crate::spec::erased::{Entry, Partition, erase, restore};
 use crate::spec::{Class, Erased, Passage, Spec};
 use crate::support::budget::Budget;
@@ -204,17 +202,10 @@ impl IllegalityProver {
                 .into_iter()
                 .all(|start| brute::by_sets_from(start, entries, PROOF_CONFIGURATIONS_MAX) == Some(false));
         }
-        let partition = Partition::new(None, entries);
-        let entries = &partition.entries;
-        if let Some(answer) = zones::decide(entries).or_else(|| queues::decide(entries)) {
-            self.steps += indexing;
-            return answer == Answer::NotLinearizable;
-        }
-        let mut search = Wgl::new(&partition);
         // No single search may use up the steps of all the others.
-        let answer = search.advance(left.min(2 * indexing + (1 << 16)));
-        self.steps += indexing + search.steps();
-        answer == Some(Answer::NotLinearizable)
+        let (is_illegal, steps) = window::proves_illegal(entries, left.min(2 * indexing + (1 << 16)));
+        self.steps += indexing + steps;
+        is_illegal
     }
 
     /// Returns what `build` makes of the fewest `items` from which it makes an illegal history, or of all of them.
@@ -352,10 +343,21 @@ fn illegal_suffix(prover: &mut IllegalityProver, entries: &[Entry]) -> Option<Ve
         return None;
     }
     let entries = &Partition::new(None, entries).entries;
-    let (order, steps) = greedy::walk(entries);
-    prover.steps += steps;
+    let blocked = match linearizability::strings::as_register(entries) {
+        // The register is decided in one pass, however many clients make the greedy linearization go wrong.
+        Some(register) => {
+            let register: Vec<Entry> = register.iter().map(erase).collect();
+            let end = shortest_illegal_prefix_end(prover, &register)?;
+            entries.iter().position(|entry| entry.end == Some(end))? as u32
+        }
+        None => {
+            let (order, steps) = greedy::walk(entries);
+            prover.steps += steps;
+            order.err()?.blocked?
+        }
+    };
     let left = prover.steps_max.saturating_sub(prover.steps);
-    let (part, steps) = window::refutes(entries, order.err()?.blocked?, window::WRITES_MAX, left);
+    let (part, steps) = window::refutes(entries, blocked, window::WRITES_MAX, left);
     prover.steps += steps;
     prover.begins_with = part.as_ref().and_then(|part| part.first()).map(|write| write.id);
     part

@@ -40,7 +40,8 @@ pub(crate) fn drop_tokens(prover: &mut IllegalityProver, entries: Vec<Entry>) ->
     };
     let added = tokens.append_only_tokens();
     let build = |kept: &[String]| {
-        let dropped = added.iter().filter(|token| !kept.contains(token));
+        // Tokens are sorted.
+        let dropped = added.iter().filter(|token| kept.binary_search(token).is_err());
         tokens.entries_without_tokens(&entries, &dropped.map(String::as_str).collect())
     };
     // The violation may be a read that does not consist of tokens.

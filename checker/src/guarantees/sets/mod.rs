@@ -3,8 +3,6 @@
 
 mod sessions;
 
-use std::collections::HashSet;
-
 use tribunal_history::operation::pair;
 use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Event, Outcome, Value, text};
@@ -27,7 +25,7 @@ pub(crate) fn check_set_history(events: &[Event], options: &Options) -> Result<H
     }
     let operations = pair(events)?;
     let duplicate = operations.iter().enumerate().find_map(|(index, operation)| {
-        let mut seen = HashSet::new();
+        let mut seen = foldhash::HashSet::default();
         let mut elements = operation.output.as_elements()?.iter();
         Some((index, operation, elements.find(|element| !seen.insert(*element))?))
     });

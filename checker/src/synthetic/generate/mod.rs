@@ -82,6 +82,38 @@ pub fn five_values(shape: &Shape) -> Vec<Entry<CasRegister>> {
     })
 }
 
+/// Generates a register that holds one of a hundred values. Most compare-and-sets expect the current one.
+pub fn hundred_values(shape: &Shape) -> Vec<Entry<CasRegister>> {
+    shape.history::<CasRegister>(|draw, held| {
+        let [value, guess] = [(); 2].map(|()| Value::from(draw.below(100) as i64));
+        let action = match draw.below(10) {
+            0..4 => cas_register::Action::Read,
+            4..7 => cas_register::Action::Write(value),
+            _ => cas_register::Action::Cas {
+                expect: if draw.percent(70) { held.value() } else { guess },
+                value,
+            },
+        };
+        cas_register::Op { key: None, action }
+    })
+}
+
+/// Generates one string, with reads, a few writes, and appends that are all different.
+pub fn unique_appends(shape: &Shape) -> Vec<Entry<Kv>> {
+    let mut last = 0;
+    shape.history::<Kv>(move |draw, _| {
+        last += 1;
+        kv::Op {
+            key: "k".into(),
+            action: match draw.below(20) {
+                0..10 => kv::Action::Get,
+                10 => kv::Action::Put(format!("x{last}y").into()),
+                _ => kv::Action::Append(format!("x{last}y").into()),
+            },
+        }
+    })
+}
+
 /// Generates strings under a hundred keys, which are read, written and appended to. Values repeat now and then.
 pub fn hundred_keys(shape: &Shape) -> Vec<Entry<Kv>> {
     shape.history::<Kv>(|draw, _| kv::Op {

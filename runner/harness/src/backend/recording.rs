@@ -1,20 +1,20 @@
 //! Turns the recording of a run into its results, without loading a long history unless the report needs it.
 //!
-//! A history of more than 100,000 events is checked as a stream if linearizability is its only check. It is loaded only
-//! if the run then fails or is inconclusive. A property that can prevent a pass must therefore count what it needs in
-//! `ClientActivity`.
+//! A history of more than 100,000 events is passed to the checker as it is read, if that is its only check. It is loaded
+//! only if the checker needs that, or if the run fails or is inconclusive. A property that can prevent a pass must
+//! therefore count what it needs in `ClientActivity`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use tribunal_checker::incremental::IncrementalCheck;
 use tribunal_history::Event;
 use tribunal_history::jsonl::{self, ReadError, Reader};
 use tribunal_history::report::RunOutcome;
-use tribunal_reports::FaultSuccesses;
 
 use crate::checks::activity::ClientActivity;
 use crate::checks::history::{CheckedHistory, sole_specification};
-use crate::checks::streamed::{EVENTS_HELD_MAX, OnlineCheck, supersedes_stream};
+use crate::checks::streamed::{self, EVENTS_HELD_MAX, StreamingResult, supersedes_stream};
 use crate::config::CheckResult;
 use crate::config::spec::RunSpec;
 use crate::execution::recorder::ClosedRecording;
@@ -45,25 +45,35 @@ pub(super) fn evaluate(
     Ok((results, events))
 }
 
-/// Returns `None` unless a single pass over the file decides the history.
+/// Returns `None` if the history must be loaded.
 fn evaluate_as_stream(
     spec: &RunSpec,
     path: &Path,
     evaluate_checked: impl Fn(CheckedHistory<'_>) -> TestResults,
 ) -> Result<Option<(TestResults, Vec<Event>)>, ReadError> {
     let checks = &spec.checks;
-    let Some(online) = sole_specification(spec).and_then(|name| OnlineCheck::new(name, checks.model())) else {
+    let incremental = |name| IncrementalCheck::new(name, checks.model(), checks.options.memory_bytes);
+    let Some(check) = sole_specification(spec).and_then(incremental) else {
         return Ok(None);
     };
 
-    let mut reader = Reader::open(path)?;
-    let mut activity = ClientActivity::new(&spec.clients.roles);
-    let mut fault_successes = FaultSuccesses::default();
-    let events = std::iter::from_fn(|| reader.next_event().transpose());
-    let events = events.inspect(|event| event.iter().for_each(|event| activity.add(event)));
-    let events = fault_successes.observe(events);
-    let Some(streamed) = online.check_all(events)? else {
-        return Ok(None);
+    let mut activity = ClientActivity::default();
+    let result = streamed::check::<ReadError>(check, &|| checks.options.clone(), &mut |accept| {
+        activity = ClientActivity::new(&spec.clients.roles);
+        let mut reader = Reader::open(path)?;
+        while let Some(event) = reader.next_event()? {
+            activity.add(&event);
+            if !accept(&event, None) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    })?;
+    let streamed = match result {
+        StreamingResult::Decided(streamed) | StreamingResult::Violated(streamed) => *streamed,
+        StreamingResult::NeedsEvents(events) => {
+            return Ok(events.map(|events| (evaluate_checked(CheckedHistory::check_in_memory(spec, &events)), events)));
+        }
     };
 
     if !streamed.judgement.findings.is_empty() {
@@ -84,7 +94,7 @@ fn evaluate_as_stream(
     let results = evaluate_checked(CheckedHistory {
         events: &streamed.marks,
         activity,
-        fault_successes,
+        fault_successes: streamed.fault_successes,
         counts: counts.clone(),
         results: checks.clone(),
     });

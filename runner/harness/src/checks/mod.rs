@@ -34,4 +34,3 @@ pub(crate) mod status;
 pub mod streamed;
 #[cfg(test)]
 pub(crate) mod tests;
-pub mod ties;

@@ -9,7 +9,7 @@ use tribunal_history::{Ending, Event, EventView, ProcessId};
 
 /// Follows the sessions that have several processes.
 #[derive(Default)]
-pub struct TieDetector {
+pub(super) struct TieDetector {
     /// The process that began the latest operation of each such session.
     latest: BTreeMap<ProcessId, ProcessId>,
     /// The session of each open operation that continues one.
@@ -18,7 +18,7 @@ pub struct TieDetector {
 }
 
 impl TieDetector {
-    pub fn add(&mut self, event: &EventView<'_>) {
+    pub(super) fn add(&mut self, event: &EventView<'_>) {
         match event {
             EventView::Invoke(call) => {
                 if let Some(session) = continued_session(call.input) {
@@ -38,6 +38,7 @@ impl TieDetector {
     }
 }
 
+/// Returns true if two operations of one session overlap.
 pub fn has_ties(events: &[Event]) -> bool {
     let mut detector = TieDetector::default();
     events.iter().for_each(|event| detector.add(&event.into()));

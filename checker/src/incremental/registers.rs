@@ -9,12 +9,14 @@ use tribunal_history::{
     Completion, Ending, Event, EventView, Invocation, NodeId, Outcome, ProcessId, Seq, Value, ValueView, text,
 };
 
+use super::ties::TieDetector;
 use crate::consistency::Consistency;
 use crate::engines::linearizability::FastHashMap;
 use crate::engines::linearizability::rounds::{Decision, Decisions, decide};
 use crate::engines::online::value_id::ValueId;
+use crate::spec::numbered::{ABSENT, Number, NumberedRegister, Operation, Return, to_value};
 use crate::spec::words::{Request, Response, Words};
-use crate::spec::{CasRegister, Class, Entry, Kv, Partition, Recorded, Register, Spec};
+use crate::spec::{CasRegister, Entry, Kv, Partition, Recorded, Register, Spec};
 use crate::support::budget::Budget;
 use crate::verdict::{HistoryVerdict, Options};
 
@@ -26,7 +28,7 @@ const SAMPLE_PARTS: usize = 4;
 const SAMPLE_PART_OPERATIONS: usize = 200;
 
 /// The operations of a history so far.
-pub struct LongRegisters {
+pub(super) struct LongRegisters {
     dialect: Dialect,
     keys: FastHashMap<Box<str>, usize>,
     /// The object of operations without a key.
@@ -37,11 +39,12 @@ pub struct LongRegisters {
     /// The object and the index of each open operation.
     open: FastHashMap<ProcessId, (usize, usize)>,
     previous: Option<Seq>,
+    ties: TieDetector,
     verdict: HistoryVerdict,
 }
 
 /// A valid history.
-pub struct Confirmed {
+pub(super) struct Confirmed {
     /// The pass, with its counts.
     pub verdict: HistoryVerdict,
     /// A few valid parts from all over the history, each on a key of its own, for injecting errors.
@@ -57,17 +60,12 @@ enum Dialect {
     Kv,
 }
 
-/// The number of a value.
-type Number = u32;
-
-const ABSENT: Number = 0;
-
 /// The id of an entry whose operation failed, until it is removed.
 const FAILED: usize = usize::MAX;
 
 impl LongRegisters {
     /// Returns `None` unless the specification is one of registers.
-    pub fn new(specification: &str) -> Option<Self> {
+    pub(super) fn new(specification: &str) -> Option<Self> {
         let dialect = match specification {
             Register::NAME => Dialect::Register,
             CasRegister::NAME => Dialect::CasRegister,
@@ -82,13 +80,15 @@ impl LongRegisters {
             objects: Vec::new(),
             open: FastHashMap::default(),
             previous: None,
+            ties: TieDetector::default(),
             verdict: HistoryVerdict::from_counts(specification, Consistency::Linearizable, &[]),
         })
     }
 
     /// Adds the next event. Returns `None` if the history needs the check of its events.
-    pub fn add(&mut self, event: EventView<'_>) -> Option<()> {
-        (self.previous.replace(event.seq()) < Some(event.seq())).then_some(())?;
+    pub(super) fn add(&mut self, event: EventView<'_>) -> Option<()> {
+        self.ties.add(&event);
+        (self.previous.replace(event.seq()) < Some(event.seq()) && !self.ties.has_tie).then_some(())?;
         match event {
             EventView::Invoke(call) => {
                 let (key, request) = self.parse_request(call.function, call.input)?;
@@ -133,7 +133,7 @@ impl LongRegisters {
     }
 
     /// Decides the history. Returns `None` unless it is valid, and has an operation that observed a value.
-    pub fn finish(mut self, options: &Options) -> Option<Confirmed> {
+    pub(super) fn finish(mut self, options: &Options) -> Option<Confirmed> {
         self.values = FastHashMap::default();
         for entries in &mut self.objects {
             entries.retain(|entry| entry.id != FAILED);
@@ -234,78 +234,6 @@ impl LongRegisters {
         };
         let next = Number::try_from(self.values.len()).ok()?;
         Some(*self.values.entry(ValueId::from_value(value)).or_insert(next))
-    }
-}
-
-/// A register whose values are numbered.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct NumberedRegister(Number);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Operation {
-    Read,
-    Write(Number),
-    /// The expected value, and the new one.
-    Cas(Number, Number),
-    /// A delete that reports whether there was a value.
-    Delete,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Return {
-    Changed,
-    /// The operation changed nothing, and found this value.
-    Found(Number),
-    /// A compare-and-set changed nothing, and did not return the value.
-    Rejected,
-}
-
-fn to_value(number: Number) -> Value {
-    Value::Int(number.into())
-}
-
-impl Spec for NumberedRegister {
-    type Op = Operation;
-    type Ret = Return;
-
-    fn invoke(&mut self, op: &Operation) -> Return {
-        self.0 = match *op {
-            Operation::Write(value) => value,
-            Operation::Cas(expect, value) if self.0 == expect => value,
-            Operation::Delete if self.0 != ABSENT => ABSENT,
-            Operation::Read | Operation::Cas(..) | Operation::Delete => return Return::Found(self.0),
-        };
-        Return::Changed
-    }
-
-    fn is_valid_step(&mut self, op: &Operation, ret: &Return) -> bool {
-        match (op, ret) {
-            (Operation::Cas(expect, _), Return::Rejected) => self.0 != *expect,
-            _ => self.invoke(op) == *ret,
-        }
-    }
-
-    fn class(op: &Operation, ret: Option<&Return>) -> Class {
-        match (*op, ret) {
-            (_, Some(Return::Found(value))) => Class::Read(Some(to_value(*value))),
-            (Operation::Read, _) => Class::Read(None),
-            (Operation::Write(value), _) => Class::Write(to_value(value)),
-            (Operation::Cas(expect, _), Some(Return::Rejected)) => Class::Differs(to_value(expect)),
-            (Operation::Cas(expect, value), _) => Class::Update {
-                from: to_value(expect),
-                to: to_value(value),
-            },
-            (Operation::Delete, None) => Class::Write(to_value(ABSENT)),
-            (Operation::Delete, Some(_)) => Class::Opaque,
-        }
-    }
-
-    fn is_read(op: &Operation, ret: Option<&Return>) -> bool {
-        *op == Operation::Read || ret.is_some_and(|ret| *ret != Return::Changed)
-    }
-
-    fn value(&self) -> Value {
-        to_value(self.0)
     }
 }
 
