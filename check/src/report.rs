@@ -14,7 +14,7 @@ use tribunal_harness::output::headline;
 use tribunal_harness::output::recheck::{self, ReportExtras, Source};
 use tribunal_harness::output::{Sources, TestResults, sentence};
 use tribunal_harness::verdict::outcome::{ExitPolicy, decide};
-use tribunal_harness::verdict::{Assessment, BuiltInProperty};
+use tribunal_harness::verdict::{Assessment, BuiltInProperty, sensitivity};
 
 impl HistoryCheck<'_> {
     /// Returns the outcome that the report would have, with the reason unless it is a pass.
@@ -43,12 +43,8 @@ impl HistoryCheck<'_> {
             && decision.model_result.is_none()
             && (decision.is_whole || decision.sample.is_some())
         {
-            // Each injected error takes as long to check as the history, or longer.
-            source.sensitivity = self
-                .monitor
-                .limits()
-                .time
-                .filter(|left| *left > 8 * decision.check_time);
+            let time_left = self.monitor.limits().time;
+            source.sensitivity = time_left.and_then(|left| sensitivity::time_in_check(left, decision.check_time));
         }
 
         let verdicts: Vec<HistoryVerdict> = iter::once(&decision.verdict)

@@ -258,7 +258,8 @@ impl Check for Specification {
         let judgement = tribunal_checker::check(self.name, events, options);
         let valid = judgement.as_ref().ok().filter(|_| history.measures_sensitivity);
         CheckResult {
-            sensitivity: valid.and_then(|judgement| sensitivity::assess(judgement, events, options.time)),
+            sensitivity: valid
+                .and_then(|judgement| sensitivity::assess(judgement, events, sensitivity::time_in_run(options.time))),
             ..CheckResult::from_checker_result(options.consistency.unwrap_or(self.consistency), judgement)
         }
     }

@@ -41,7 +41,7 @@ pub struct Source<'a> {
     pub initial: Option<&'a Value>,
     /// The manifest of the run that recorded it, if Tribunal did.
     pub manifest: Option<&'a Manifest>,
-    /// The checker's time limit, a part of which may be spent on injecting errors; none to inject no errors.
+    /// The time for injecting errors; none to inject no errors.
     pub sensitivity: Option<Duration>,
     /// The current time, for the name of the report's directory.
     pub stamp: &'a str,
@@ -208,7 +208,7 @@ pub fn evaluate(
     let model = judgement.consistency;
     let seen = source
         .sensitivity
-        .and_then(|time| sensitivity::assess(&judgement, sample, Some(time)));
+        .and_then(|time| sensitivity::assess(&judgement, sample, time));
     let ok: u64 = counts.functions.iter().map(|count| count.ok).sum();
     let result = CheckResult {
         sensitivity: seen,

@@ -14,16 +14,30 @@ use crate::verdict::{caveat_property, measurement_property};
 /// Number of errors of each kind that are injected: enough to tell often from seldom.
 const EACH: usize = 20;
 
-/// Time limit. The errors that were tried by then are reported. It leaves the last one time to finish within a second,
-/// and a build without optimization gets longer, so that it can try about as many.
-const TIME_MAX: Duration = Duration::from_millis(if cfg!(debug_assertions) { 5_000 } else { 600 });
+/// Time limit in a run, which takes many seconds. The errors that were tried by then are reported. A build without
+/// optimization gets longer, so that it can try about as many.
+const TIME_IN_RUN: Duration = Duration::from_millis(if cfg!(debug_assertions) { 5_000 } else { 600 });
+
+/// Time limit for a stored history, whose whole check may take only a few tenths of a second.
+const TIME_IN_CHECK: Duration = Duration::from_millis(if cfg!(debug_assertions) { 5_000 } else { 50 });
 
 /// Most operations that are checked again, for all errors of one kind together. Each error is checked on its whole key.
 const OPERATIONS_MAX: usize = 200_000;
 
-/// Returns the property if the history is valid. The work is bounded, and takes at most a quarter of the checker's time.
-pub(crate) fn assess(judgement: &HistoryVerdict, events: &[Event], check_time: Option<Duration>) -> Option<Assessed> {
-    measure_with_injector(judgement, check_time, |each, options| {
+/// Returns the time for a run. It is at most a quarter of the checker's time limit.
+pub(crate) fn time_in_run(time_limit: Option<Duration>) -> Duration {
+    time_limit.map_or(TIME_IN_RUN, |limit| TIME_IN_RUN.min(limit / 4))
+}
+
+/// Returns the time for a stored history whose events took `check_time` to check; `None` if that is too little, since
+/// the measurement begins by checking them again.
+pub fn time_in_check(time_left: Duration, check_time: Duration) -> Option<Duration> {
+    Some(TIME_IN_CHECK.min(time_left / 4)).filter(|time| *time > 2 * check_time)
+}
+
+/// Returns the property if the history is valid. The work is bounded, and ends soon after `time`.
+pub(crate) fn assess(judgement: &HistoryVerdict, events: &[Event], time: Duration) -> Option<Assessed> {
+    measure_with_injector(judgement, time, |each, options| {
         sensitivity(&judgement.specification, events, each, options).ok()?
     })
 }
@@ -31,7 +45,7 @@ pub(crate) fn assess(judgement: &HistoryVerdict, events: &[Event], check_time: O
 /// Like [`assess`], with a function that injects a number of errors of each kind.
 pub(crate) fn measure_with_injector(
     judgement: &HistoryVerdict,
-    check_time: Option<Duration>,
+    time: Duration,
     inject: impl FnOnce(usize, &Options) -> Option<Sensitivity>,
 ) -> Option<Assessed> {
     // The cost for transactions is fixed, since their errors are checked in short windows.
@@ -45,7 +59,7 @@ pub(crate) fn measure_with_injector(
         return None;
     }
     let options = Options {
-        time: Some(check_time.map_or(TIME_MAX, |time| TIME_MAX.min(time / 4))),
+        time: Some(time),
         ..Options::default()
     };
     Some(sensitivity_to_property(&inject(each, &options)?))

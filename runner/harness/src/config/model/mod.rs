@@ -114,7 +114,7 @@ fn measure_sensitivity<M: Model>(
     options: &Options,
 ) -> Option<Property> {
     let inject = |each, options: &Options| model::sensitivity(model, history, each, options);
-    sensitivity::measure_with_injector(judgement, options.time, inject).map(Property::from)
+    sensitivity::measure_with_injector(judgement, sensitivity::time_in_run(options.time), inject).map(Property::from)
 }
 
 fn to_check_result(result: Result<ModelResult, CheckError>) -> CheckResult {

@@ -1,8 +1,8 @@
 //! Labels and model states for the operations in a report's timeline.
 //!
-//! The check keeps only its verdict, so the order of each key's operations is searched again here. The search is
+//! The check keeps only its verdict, so the order of each key's operations is found again here, in one attempt. That is
 //! limited by steps and not by time, which keeps a report the same whenever it is generated. Of a key that is not
-//! linearizable, the operations before the violation have states.
+//! linearizable, the operations before its finding have states.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use tribunal_checker::linearizability::{Entry, Partition, initial};
 use tribunal_checker::spec::erased::{Reader, reader};
 use tribunal_checker::spec::{self, Erased, Spec as _};
 use tribunal_checker::{leases, requests, watches};
-use tribunal_history::{Ending, Operation, Report};
+use tribunal_history::{Ending, Finding, Operation, Report};
 use tribunal_reports::{Annotation, brief};
 
 use crate::config::Registry;
@@ -21,12 +21,12 @@ use crate::config::Registry;
 const OPERATIONS_MAX: usize = 250_000;
 
 /// Search steps for all keys together, in addition to [`STEPS_PER_OPERATION`].
-const STEPS: u64 = 100_000;
-const STEPS_PER_OPERATION: u64 = 20;
+const STEPS: u64 = 50_000;
+const STEPS_PER_OPERATION: u64 = 40;
 const MEMORY_BYTES_MAX: u64 = 128 << 20;
 
 /// Maximum number of elements in all states of a key together, since a set or a queue is copied for each one.
-const ELEMENTS_MAX: usize = 5_000_000;
+const ELEMENTS_MAX: usize = 500_000;
 
 /// Annotates the operations of a run whose workload or specification is built in; see [`tribunal_reports::Annotate`].
 pub fn annotate(report: &Report, operations: &[Operation]) -> Vec<Annotation> {
@@ -35,7 +35,7 @@ pub fn annotate(report: &Report, operations: &[Operation]) -> Vec<Annotation> {
 
 /// Like [`annotate`], for operations from the middle of a history, whose states depend on earlier ones.
 pub(crate) fn annotate_without_states(report: &Report, operations: &[Operation]) -> Vec<Annotation> {
-    annotate_with(report, operations, |reader, operations, annotations| {
+    annotate_with(report, operations, |reader, _, operations, annotations| {
         for (annotation, operation) in annotations.iter_mut().zip(operations) {
             annotation.label = reader.parse(operation).is_ok().then(|| reader.label(operation));
         }
@@ -45,7 +45,7 @@ pub(crate) fn annotate_without_states(report: &Report, operations: &[Operation])
 fn annotate_with(
     report: &Report,
     operations: &[Operation],
-    annotate_objects: fn(&dyn Reader, &[Operation], &mut [Annotation]),
+    annotate_objects: fn(&dyn Reader, &[Finding], &[Operation], &mut [Annotation]),
 ) -> Vec<Annotation> {
     let workload = Registry::default().workloads().get(&report.run.workload).ok();
     let specification = workload.as_ref().and_then(|workload| workload.specification());
@@ -69,12 +69,17 @@ fn annotate_with(
         reader::<spec::Mutex>(),
     ];
     if let Some(reader) = readers.into_iter().find(|reader| reader.name() == specification) {
-        annotate_objects(reader, operations, &mut annotations);
+        annotate_objects(reader, &report.findings, operations, &mut annotations);
     }
     annotations
 }
 
-fn annotate_objects(reader: &dyn Reader, operations: &[Operation], annotations: &mut [Annotation]) {
+fn annotate_objects(
+    reader: &dyn Reader,
+    findings: &[Finding],
+    operations: &[Operation],
+    annotations: &mut [Annotation],
+) {
     let mut objects: BTreeMap<Option<String>, Vec<Entry<Erased>>> = BTreeMap::new();
     for (id, operation) in operations.iter().enumerate() {
         let Ok((op, ret)) = reader.parse(operation) else {
@@ -96,9 +101,12 @@ fn annotate_objects(reader: &dyn Reader, operations: &[Operation], annotations: 
         }
     }
     let count = objects.len() as u64;
-    for entries in objects.values() {
+    for (key, entries) in &objects {
         let steps = STEPS / count + STEPS_PER_OPERATION * entries.len() as u64;
-        let order = longest_valid_order(entries, &mut Budget::new(steps, None, MEMORY_BYTES_MAX));
+        let mut ends = ends_of_valid_prefixes(findings, key.as_deref()).into_iter();
+        let order = ends
+            .find_map(|end| valid_order(entries, end, steps))
+            .unwrap_or_default();
         let mut state = initial(&order);
         let mut before = brief(&state.value());
         let mut elements = 0;
@@ -119,33 +127,28 @@ fn annotate_objects(reader: &dyn Reader, operations: &[Operation], annotations: 
     }
 }
 
-/// Returns a valid order of the longest prefix of an object's history that is found to have one within the budget.
-fn longest_valid_order(entries: &[Entry<Erased>], budget: &mut Budget) -> Vec<Entry<Erased>> {
-    let mut ends: Vec<u64> = entries.iter().filter_map(|entry| entry.end).collect();
-    ends.sort_unstable();
-    let mut best = Vec::new();
-    let mut low = 0;
-    let mut high = ends.len();
-    // Most objects are linearizable, so the whole history is tried first.
-    let mut count = high;
-    while low < high {
-        match valid_order(entries, ends[count - 1], budget) {
-            Some(order) => (best, low) = (order, count),
-            None => high = count - 1,
-        }
-        count = (low + high).div_ceil(2);
-    }
-    best
+/// Returns the events before which the history of an object is likely to be valid, the latest first: the last
+/// completion in its finding, which usually makes it invalid, and the first one.
+fn ends_of_valid_prefixes(findings: &[Finding], key: Option<&str>) -> Vec<u64> {
+    let is_on_object = |finding: &&Finding| finding.key.as_deref().unwrap_or_default() == key.unwrap_or_default();
+    let of_object = findings.iter().filter(is_on_object);
+    let spans = of_object.filter_map(|finding| {
+        let completions = finding.operations.iter().filter_map(|operation| operation.completed);
+        Some((completions.clone().max()?.0, completions.min()?.0))
+    });
+    spans
+        .min()
+        .map_or_else(|| vec![u64::MAX], |(last, first)| vec![last, first])
 }
 
-/// Returns a valid order of the history up to the event `last`.
-fn valid_order(entries: &[Entry<Erased>], last: u64, budget: &mut Budget) -> Option<Vec<Entry<Erased>>> {
+/// Returns a valid order of the history before the event `end`, if one is found within `steps`.
+fn valid_order(entries: &[Entry<Erased>], end: u64, steps: u64) -> Option<Vec<Entry<Erased>>> {
     let prefix = entries
         .iter()
-        .filter(|entry| entry.call < last)
+        .filter(|entry| entry.call < end)
         .cloned()
         .map(|mut entry| {
-            if entry.end.is_some_and(|end| end > last) {
+            if entry.end.is_some_and(|own| own >= end) {
                 entry.end = None;
                 entry.ret = None;
             }
@@ -153,10 +156,8 @@ fn valid_order(entries: &[Entry<Erased>], last: u64, budget: &mut Budget) -> Opt
         });
     let prefix: Vec<_> = prefix.collect();
     let partitions = [Partition::new(None, &prefix)];
-    // One hard prefix must not use up the steps of the shorter ones.
-    let mut share = budget.share(budget.steps_left() / 4);
-    let decision = decide(&partitions, &mut share).decisions.pop();
-    budget.spend(share.steps_used());
+    let mut budget = Budget::new(steps, None, MEMORY_BYTES_MAX);
+    let decision = decide(&partitions, &mut budget).decisions.pop();
     let Some(Decision::Linearizable(order)) = decision else {
         return None;
     };
