@@ -98,7 +98,7 @@ impl HistoryCheck<'_> {
         let memory_bytes = self.monitor.limits().memory_bytes;
         let memory_bytes = memory_bytes.min(self.request.thresholds.memory_bytes_max);
         let mut check = IncrementalCheck::new(specification, model, memory_bytes)?;
-        check.reserve(history.stream.length().unwrap_or(0) as usize);
+        check.announce_length(history.stream.length().unwrap_or(0));
         Some(check)
     }
 

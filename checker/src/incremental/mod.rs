@@ -45,6 +45,8 @@ pub struct IncrementalCheck {
     model: Option<Consistency>,
     engine: Engine,
     bytes_left: u64,
+    /// Zero if it is not known.
+    expected_events: u64,
     stop: Option<Stop>,
     later: VecDeque<Attempt>,
 }
@@ -124,6 +126,7 @@ impl IncrementalCheck {
             model,
             engine,
             bytes_left,
+            expected_events: 0,
             stop: None,
             later,
         })
@@ -134,10 +137,18 @@ impl IncrementalCheck {
         &self.specification
     }
 
-    /// Makes room for this many events, which saves copying them later.
-    pub fn reserve(&mut self, events: usize) {
-        if let Engine::Transactions(history) = &mut self.engine {
-            history.reserve(events);
+    /// Announces the number of events, so that an attempt can make room for them, or yield before it reads them.
+    pub fn announce_length(&mut self, events: u64) {
+        self.expected_events = events;
+        let bytes_each_min = match &mut self.engine {
+            Engine::Registers(_) => REGISTER_EVENT_BYTES,
+            Engine::Revisions(_) => ETCD_EVENT_BYTES,
+            Engine::Events(_) => size_of::<Event>() as u64,
+            Engine::Transactions(history) => return history.reserve(events as usize),
+            Engine::Online(_) => return,
+        };
+        if events.saturating_mul(bytes_each_min) > self.bytes_left {
+            self.stop = Some(Stop::TooLarge);
         }
     }
 
@@ -167,8 +178,11 @@ impl IncrementalCheck {
                 }
             }
         }
-        let next = Self::start(self.specification, self.model, self.later);
-        next.map_or(Finished::NeedsEvents(None), |next| Finished::Again(Box::new(next)))
+        let Some(mut next) = Self::start(self.specification, self.model, self.later) else {
+            return Finished::NeedsEvents(None);
+        };
+        next.announce_length(self.expected_events);
+        Finished::Again(Box::new(next))
     }
 }
 
