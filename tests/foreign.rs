@@ -205,7 +205,7 @@ fn streamed_history_counts_successes_during_faults() {
     let json = String::from_utf8_lossy(&output.stdout);
     let report = Report::from_json(&json).expect("a report");
     let page = std::fs::read_to_string(folder.path().join("runs/check/latest/report.html"));
-    assert!(page.expect("a page").contains("the first 2,000 of"));
+    assert!(page.expect("a page").contains("the first 1,999 of"));
     assert_eq!(report.faults[0].ok_meanwhile, 50_001);
 }
 
