@@ -52,6 +52,7 @@ pub(crate) fn record(rng: &mut ChaCha8Rng, workload: Workload, is_valid: bool) -
     let mut values: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     let mut is_mistake_due = !is_valid;
     let mut is_read_due = false;
+    let mut has_swapped = false;
     let mut operations: Vec<Operation> = Vec::new();
 
     while operations.len() < length || is_mistake_due || is_read_due {
@@ -66,6 +67,8 @@ pub(crate) fn record(rng: &mut ChaCha8Rng, workload: Workload, is_valid: bool) -
         let all = values.entry(key).or_default();
         let current = all.last().copied();
         let is_wrong = is_mistake_due && operations.len() > length / 2 + 1 && all.len() > 2 && !is_read_due;
+        // Early neighbors may overlap, and then either can be the last.
+        let is_wrong = is_wrong && all[all.len() - 1] > (all[all.len() - 2] + 1).min(length as u64 / 2);
         // The first operation writes, and the fourth is a witness.
         let is_read = std::mem::take(&mut is_read_due) || index == 3 || index > 0 && rng.random_bool(0.4);
         let has_timed_out =
@@ -87,9 +90,13 @@ pub(crate) fn record(rng: &mut ChaCha8Rng, workload: Workload, is_valid: bool) -
                     !is_read || is_wrong,
                 )
             }
-            (Workload::CompareAndSet, Some(current)) if !is_read && rng.random_bool(0.6) => {
+            (Workload::CompareAndSet, Some(current))
+                if !is_read && (has_swapped || !is_wrong) && rng.random_bool(0.6) =>
+            {
                 // The mistake is a swap that takes effect although it is reported as rejected.
-                let is_swapped = !is_wrong && rng.random_bool(0.6);
+                // If a recorder omits false, only a successful swap shows that it has a flag for that.
+                let is_swapped = !is_wrong && rng.random_bool(0.6) || !has_swapped;
+                has_swapped |= !has_timed_out;
                 let is_applied = is_swapped || is_wrong;
                 let expected = if is_applied { current } else { 1_000 + index };
                 is_read_due = is_wrong;

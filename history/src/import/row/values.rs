@@ -153,7 +153,9 @@ impl RowParser<'_> {
         if end.ending == Some(Ending::Ok) && !self.options.is_for_model {
             let unused = cells.unused().filter(|(id, _)| !self.fields[*id].is_stated);
             let all = candidates().map(|(_, cell)| cell).chain(unused);
-            self.unused.values.record_read((end.at, &function.name), output, all);
+            self.unused
+                .values
+                .record_read((end.at, &function.name), (field, output), all);
         }
         let output = cells.take(role)?;
         // Otherwise it would be taken for the argument of the read.

@@ -20,6 +20,8 @@ pub(in super::super) struct ValueCandidates {
     read: BTreeSet<u64>,
     /// True if a result is a list, such as a set or the steps of a transaction.
     reads_lists: bool,
+    /// The field from which a read took a zero, because no other field was set.
+    zero_field: Option<FieldId>,
 }
 
 /// The values of one field, except zeros.
@@ -61,10 +63,12 @@ impl ValueCandidates {
     pub(crate) fn record_read<'a>(
         &mut self,
         row: (Position, &str),
-        result: &Edn,
+        (field, result): (FieldId, &Edn),
         cells: impl Iterator<Item = (FieldId, &'a Edn)>,
     ) {
-        if !is_go_zero_value(result) {
+        if is_go_zero_value(result) {
+            self.zero_field = self.zero_field.or((*result != Edn::Nil).then_some(field));
+        } else {
             self.reads += 1;
             self.reads_lists |= matches!(result, Edn::List(_));
             self.read
@@ -115,8 +119,12 @@ impl ValueCandidates {
             }
         };
         let plausible: Vec<_> = self.in_reads.iter().filter(is_plausible).collect();
-        let is_applied = |candidate: &Candidate| candidate.agreements == self.reads && candidate.count == self.reads;
-        let (rival, first) = plausible.iter().rfind(|(_, candidate)| !is_applied(candidate))?;
+        let is_applied = |id: FieldId, candidate: &Candidate| {
+            candidate.agreements == self.reads
+                && candidate.count == self.reads
+                && self.zero_field.is_none_or(|other| other == id)
+        };
+        let (rival, first) = plausible.iter().rfind(|(id, candidate)| !is_applied(**id, candidate))?;
         let applied = plausible.iter().filter(|(_, candidate)| candidate.agreements > 0);
         let applied = applied.max_by_key(|(_, candidate)| candidate.agreements);
 
@@ -131,7 +139,7 @@ impl ValueCandidates {
             None => (fields[**rival].path.clone(), FieldRole::Ignore.name()),
         };
         let mut ambiguity = Ambiguity::new(first.first, (Section::Fields, &name), Some(guess), problem);
-        for (id, candidate) in plausible.iter().filter(|(_, candidate)| !is_applied(candidate)) {
+        for (id, candidate) in plausible.iter().filter(|(id, candidate)| !is_applied(**id, candidate)) {
             ambiguity = ambiguity.or_mapping(Effect::Changes, output, candidate.mapping(&fields[**id].path, output));
         }
         Some(ambiguity.of_kind(AmbiguityKind::Usual))
