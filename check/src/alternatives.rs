@@ -208,7 +208,7 @@ impl HistoryCheck<'_> {
                 _ => (answer, (index == 0).then_some(outcome)),
             };
             let result = outcome.map(|outcome| format!("  # the history {}", describe(outcome)));
-            Some(format!("\n  {}{}", self.to_flags(reading), result.unwrap_or_default()))
+            Some(format!("\n  {}{}", self.flags_for(reading), result.unwrap_or_default()))
         });
 
         let options = self.request.read_options();
@@ -224,7 +224,7 @@ impl HistoryCheck<'_> {
     }
 
     /// Returns the flags that replace the user's `--mapping` and state a reading.
-    fn to_flags(&self, reading: &Reading) -> String {
+    fn flags_for(&self, reading: &Reading) -> String {
         let mapping = (!reading.mapping.is_empty()).then(|| {
             let mut mapping = self.request.mapping.clone();
             mapping.extend(&reading.mapping);

@@ -73,10 +73,10 @@ fn result_column_is_outcome_if_value_column_exists() {
         assert_eq!(outcome(&csv_table(rows)), expected, "{rows:?}");
     }
     let unclear = error_message(&csv_table(&["write,k,a,ok", "read,k,,hiccup", "read,k,a,ok"]));
-    assert!(
-        unclear.starts_with("x:3:1:") && unclear.contains("result = \"?\""),
-        "{unclear}"
-    );
+    assert!(unclear.starts_with("x:3:1:"), "{unclear}");
+    for role in ["outcome", "output"] {
+        assert!(unclear.contains(&format!("'fields.result=\"{role}\"'")), "{unclear}");
+    }
 }
 
 #[test]

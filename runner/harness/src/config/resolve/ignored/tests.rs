@@ -76,7 +76,7 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
         "connect cut one_way staggered fault operator flicker pause restart links burst load until linger rush interrupt \
          moment steps step_links",
     ),
-    ("search.", "vary maintenance"),
+    ("search.", "vary election maintenance"),
     (
         "search.tolerates.",
         "power_failures corruption disk_errors data_loss clock_faults wall_jumps member_changes slow_links partial_partitions",
