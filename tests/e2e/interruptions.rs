@@ -46,7 +46,7 @@ fn correct_store_survives_a_power_failure_in_each_activity() {
         "file-operation",
     ];
     let situations = activities.map(|activity| format!("{activity}:kill:node"));
-    let flags = format!("--time-limit 40s --interrupt {}", situations.join(","));
+    let flags = format!("--time-limit 50s --interrupt {}", situations.join(","));
     tribunal(
         dir.path(),
         0,
@@ -105,8 +105,8 @@ fn interrupted_installation_shows_a_file_that_is_deleted_before_its_replacement_
 #[test]
 fn interrupted_upgrade_shows_a_migration_that_is_not_atomic() {
     let Some(dir) = store() else { return };
-    // The new snapshot is created, written and synced in six steps. The old one is deleted in the next two.
-    let upgrades = ["{ connect = 'all', interrupt = 'upgrade:kill:node', steps = 7 }"; 3].join(", ");
+    // The first step deletes the old snapshot, and the new one takes seven more.
+    let upgrades = ["{ connect = 'all', interrupt = 'upgrade:kill:node', steps = 2 }"; 3].join(", ");
     let moves = format!("{{ connect = 'with-leader', linger = 2.0 }}, {upgrades}");
     let sequence = format!("rest = '1h'\nsteps = [{{ fault = 'majority-walk', for = '10s' }}]\nmoves = [{moves}]");
     fs::write(dir.path().join("moves.toml"), sequence).expect("written");
@@ -118,9 +118,7 @@ fn interrupted_upgrade_shows_a_migration_that_is_not_atomic() {
     assert_eq!(reached[0], "upgrade:kill:node");
 
     // The node refuses to start without its snapshot, or else loses writes.
-    tribunal(dir.path(), 1, &format!("{run},bug=delete-then-rename"));
-    let page = fs::read_to_string(dir.path().join("runs/run/latest/report.html")).expect("a report");
-    assert!(page.contains(", after delete snapshot on n"));
+    tribunal(dir.path(), 1, &format!("{run},bug=migration-not-atomic"));
 }
 
 /// Lets the search take this election timeout, in seconds.

@@ -50,6 +50,7 @@ class Bug(Enum):
     SNAPSHOT_LACKS_MEMBERS = "snapshot-lacks-members"
     MATCH_NEVER_FALLS = "match-never-falls"
     MIGRATION_DROPS_KEYS = "migration-drops-keys"
+    MIGRATION_NOT_ATOMIC = "migration-not-atomic"
 
     @property
     def is_on(self) -> bool:

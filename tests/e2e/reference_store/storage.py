@@ -24,6 +24,8 @@ def migrate(version: int) -> None:
             # The first and the last keys are overwritten all the time, which would repair them.
             del entries[10::10]
         snapshot["values"] = dict(entries)
+        if Bug.MIGRATION_NOT_ATOMIC.is_on:
+            os.unlink(SNAPSHOT_FILE)
         records.replace(SNAPSHOT_FILE, snapshot)
     records.replace(VERSION_FILE, version)
     print(f"migrated the data to version {version}")
