@@ -134,7 +134,8 @@ fn random_strings(draw: &mut Draw) -> Vec<Entry<Kv>> {
         1 => format!(",{}", "1".repeat(number)),
         _ => format!("{number:b}"),
     };
-    let (operations, clients) = (2 + draw.below(9), 1 + draw.below(4));
+    let operations = 2 + draw.below(9);
+    let clients = 1 + draw.below(4);
     let odds = HistoryOdds::any(draw);
     let mut entries = small_history_with_size::<Kv>(draw, operations, clients, odds, |draw, number| kv::Op {
         key: "k".into(),

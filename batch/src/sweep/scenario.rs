@@ -49,7 +49,7 @@ impl Scenario {
     /// All scenarios.
     pub const ALL: [Self; 3] = [Self::SlowLinks, Self::OldCopies, Self::Restores];
 
-    /// Returns the scenario that a planted bug selects by itself, because it shows nowhere else.
+    /// Returns the scenario that a planted bug implies, because it shows nowhere else.
     pub fn implied_by(defect: &str) -> Option<Self> {
         match defect.parse().ok()? {
             Defect::FixedAppendDeadline => Some(Self::SlowLinks),

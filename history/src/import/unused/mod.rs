@@ -281,7 +281,8 @@ impl UnusedData {
         }
 
         for (field, ignored) in candidates(&|field, ignored| !self.has_transactions && ignored.groups_steps(field)) {
-            let (role, may) = (FieldRole::Transaction, "name the transaction that a row is a step of");
+            let role = FieldRole::Transaction;
+            let may = "name the transaction that a row is a step of";
             let mut ambiguity = with_role((field, ignored), role, Effect::Groups, may);
             // Even if both verdicts were the same, a finding about single steps would be false.
             if is_named_as_transaction(field) {
@@ -568,7 +569,8 @@ impl IgnoredField {
     /// Returns true if a client has several rows with one value. Unless the name says that this is a transaction, clients
     /// must have several values, and none in common.
     fn groups_steps(&self, field: &Field) -> bool {
-        let (groups, steps) = (self.by_client.len(), self.by_client.values().sum::<usize>());
+        let groups = self.by_client.len();
+        let steps = self.by_client.values().sum::<usize>();
         let values: BTreeSet<u64> = self.by_client.keys().map(|(value, _)| *value).collect();
         let clients: BTreeSet<&Who> = self.by_client.keys().map(|(_, who)| who).collect();
         // The values of a single client may as well be keys or nodes.

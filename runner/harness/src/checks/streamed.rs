@@ -128,7 +128,7 @@ pub fn on_key<E>(events: impl Iterator<Item = Result<Event, E>>, key: &str) -> R
 }
 
 /// Checks a history while it is read. Each call of `read` passes on the events from the beginning, and returns true if it
-/// has passed on all of them. If it stops by itself, the history is left to the caller.
+/// has passed on all of them. If it gives up, the history is left to the caller.
 pub fn check<E>(
     mut check: IncrementalCheck,
     limits: &dyn Fn() -> Options,
