@@ -224,6 +224,32 @@ fn old_leader_does_not_lead_new_cluster_without_roster() {
 }
 
 #[test]
+fn old_leader_does_not_lead_forced_cluster() {
+    in_virtual_time(async {
+        let mut group = old_cluster().await;
+        let survivor = group.kill(2).await;
+        // The old leader's term must be one that the survivor has not seen.
+        for _ in 0..4 {
+            let (leader, _) = leader_and_followers(&group).await;
+            group.restart(leader).await;
+            at_last(|| group.put(&group.nodes[leader], LONG, "k", "old")).await;
+        }
+
+        let (old, _) = leader_and_followers(&group).await;
+        group.cut(group.nodes[old].id(), Cut::Refused);
+        group.kill(1 - old).await;
+        group.options.forces_new_cluster = true;
+        group.revive(2, survivor).await.expect("goes on alone");
+        at_last(|| group.put(&group.nodes[2], LONG, "k", "new")).await;
+
+        group.heal();
+        let read = group.get(&group.nodes[old], SETTLE_TIME, "k").await;
+        assert!(read.is_err(), "{read:?}");
+        assert_members_serve(&group, &[2]).await;
+    });
+}
+
+#[test]
 fn lone_restored_member_waits_while_old_majority_serves() {
     in_virtual_time(async {
         let mut group = old_cluster().await;

@@ -11,13 +11,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use openraft::storage::{IOFlushed, RaftLogStorage as _};
-use openraft_rt::{AsyncRuntime, Oneshot as _};
+use openraft_rt::{AsyncRuntime, Oneshot as _, WatchReceiver as _};
 use tribunal_env::Env;
 use tribunal_history::MemberId;
 
+use crate::consensus::node::Node;
 use crate::consensus::storage::log::LogStore;
 use crate::consensus::storage::machine::Machine;
 use crate::consensus::types::{CommittedLeaderId, Entry, LeaderId, LogId, Member, Membership, Payload, Vote};
+
+impl<E: Env> Node<E> {
+    /// Returns true if a removed member would become this one's leader. It may have led a term that this member never saw
+    /// before it was forced to go on alone. One with an older term is left to consensus, which makes it step down.
+    pub(in crate::consensus) fn is_removed_leader(&self, claimed: &Vote) -> bool {
+        let leader = claimed.leader_id;
+        let own = self.inner.log.vote().map(|vote| vote.leader_id);
+        if own.is_some_and(|own| own == leader || own.term > leader.term) {
+            return false;
+        }
+
+        // The removal is applied only after the first election.
+        let is_forced_out = || {
+            let metrics = self.raft().metrics();
+            let membership = &metrics.borrow_watched().membership_config;
+            membership.nodes().all(|(id, _)| *id == self.inner.own.0)
+        };
+        self.inner.machine.is_removed(leader.voted_for) || self.inner.settings.forces_new_cluster && is_forced_out()
+    }
+}
 
 /// Makes this member the only one; does nothing if it already is.
 pub(in crate::consensus) async fn force_new_cluster<E: Env>(

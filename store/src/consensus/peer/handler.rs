@@ -210,7 +210,7 @@ impl<E: Env> PeerHandler<E> {
         let (request, before, lacks_quorum): (wire::raft::AppendRequest, Option<Position>, Option<bool>) =
             wire::decode_with_trailers(wire::APPEND, body).map_err(to_refused_error)?;
         let mut request = request.into_raft().map_err(to_refused_error)?;
-        self.check_leader_is_met(&request.vote)?;
+        self.check_leader(&request.vote)?;
         guard_against_stale_stream(&mut request)?;
         if !is_assembled && !request.entries.is_empty() {
             self.node.inner.assembly.release_complete();
@@ -241,13 +241,17 @@ impl<E: Env> PeerHandler<E> {
         Ok(wire::encode(&wire::raft::AppendResponse::new(result, last)))
     }
 
-    fn check_leader_is_met(&self, vote: &Vote) -> Result<(), HandlerError> {
-        let leader = vote.leader_id.voted_for;
-        if self.node.is_unmet_founder(leader) {
-            let why = format!("{} waits for a handshake with {}", self.node.id(), MemberId(leader));
-            return Err(HandlerError::Refused(why));
-        }
-        Ok(())
+    /// Refuses a leader that may belong to an earlier cluster with the same IDs.
+    fn check_leader(&self, vote: &Vote) -> Result<(), HandlerError> {
+        let leader = MemberId(vote.leader_id.voted_for);
+        let why = if self.node.is_unmet_founder(leader.0) {
+            format!("{} waits for a handshake with {leader}", self.node.id())
+        } else if self.node.is_removed_leader(vote) {
+            format!("{leader} was removed from the cluster")
+        } else {
+            return Ok(());
+        };
+        Err(HandlerError::Refused(why))
     }
 
     /// Adds a piece to the snapshot that is being received, and returns where the next one begins. The first piece of
@@ -321,7 +325,7 @@ impl<E: Env> PeerHandler<E> {
     /// Passes a complete snapshot to consensus, unless it contradicts the committed log.
     async fn offer_snapshot(&self, request: &InstallRequest, stored: StoredSnapshot<E>) -> InstallResult {
         let vote = Vote::from(request.vote);
-        self.check_leader_is_met(&vote)?;
+        self.check_leader(&vote)?;
         self.node.check_term_has_one_leader(&vote).map_err(to_refused_error)?;
         let log_digest = log_digest_of(&stored).map_err(|e| to_failed_error(&e))?;
         self.node.check_log_digest(&log_digest).map_err(to_refused_error)?;
