@@ -28,11 +28,11 @@ pub(super) fn decode_response(method: &Method, message: hyper::Response<Bytes>) 
         body = decompress(coding, body)?;
     }
 
-    let text = String::from_utf8_lossy(&body);
+    let (text, _) = encoding_rs::UTF_8.decode_with_bom_removal(&body);
     Ok(Response {
         headers: head.headers,
         may_be_cut: !is_framed,
-        ..Response::new(Status::Http(status), text.trim_prefix('\u{feff}'))
+        ..Response::new(Status::Http(status), &text)
     })
 }
 
