@@ -10,7 +10,7 @@ use std::rc::Rc;
 use anyhow::anyhow;
 use tribunal_checker::{CheckError, initial};
 use tribunal_history::import::edn::Position;
-use tribunal_history::import::{Ambiguity, AmbiguityKind, Effect, Mapping};
+use tribunal_history::import::{Alternative, Ambiguity, AmbiguityKind, Effect, Mapping};
 use tribunal_history::{AnomalyClass, Event, Outcome, Seq, Value};
 use tribunal_reports::shell_word;
 
@@ -82,7 +82,7 @@ impl HistoryCheck<'_> {
         history: &ResolvedHistory<'_>,
         decision: &Decision,
     ) -> anyhow::Result<Vec<String>> {
-        let outcome = decision.verdict.outcome;
+        let outcome = decision.witnessed_outcome();
         let ambiguities = history.stream.interpretation().map(|read| read.ambiguities());
         let singles = self.propose(history, ambiguities.unwrap_or_default(), decision);
         if let Some(candidate) = singles.get(SINGLE_CHANGES_MAX) {
@@ -118,17 +118,15 @@ impl HistoryCheck<'_> {
                 Err(_) => continue,
             };
 
-            let is_other = match other.verdict.outcome {
+            let is_other = match other.witnessed_outcome() {
                 Outcome::Unknown => candidate.is_required,
-                Outcome::Pass | Outcome::Vacuous if candidate.needs_witness => {
-                    other.verdict.outcome == Outcome::Pass && other.missing_witness.is_none()
-                }
+                Outcome::Vacuous if candidate.needs_witness => false,
                 other => differs(outcome, other),
             };
             if is_other {
-                return Err(ask(other.verdict.outcome));
+                return Err(ask(other.witnessed_outcome()));
             }
-            if other.verdict.outcome == outcome {
+            if other.verdict.outcome == decision.verdict.outcome {
                 checked.extend_from_slice(&candidate.question.covers);
                 let further = self.propose(history, &ambiguities, &other).into_iter();
                 let further = further.map(|next| candidate.followed_by(next));
@@ -137,6 +135,22 @@ impl HistoryCheck<'_> {
             }
         }
         Ok(checked)
+    }
+
+    /// Adds a question to the error of a history that can be checked only under another reading.
+    pub(super) fn offer_other_reading(&self, history: &ResolvedHistory<'_>, error: anyhow::Error) -> anyhow::Error {
+        let ambiguities = history.stream.interpretation().map(|read| read.ambiguities());
+        let mut ambiguities = ambiguities.unwrap_or_default().iter().take(SINGLE_CHANGES_MAX);
+        let has_verdict = |other: &Alternative| {
+            let decided = self.decide_briefly_with(true, |request| request.mapping.extend(&other.mapping));
+            decided.is_ok_and(|decision| {
+                decision.is_some_and(|one| matches!(one.witnessed_outcome(), Outcome::Pass | Outcome::Fail))
+            })
+        };
+        match ambiguities.find(|ambiguity| ambiguity.alternatives().iter().any(has_verdict)) {
+            Some(ambiguity) => anyhow!("{error:#}\n{}", self.ask(&ambiguity.into(), Outcome::Error, None)),
+            None => error,
+        }
     }
 
     /// Returns the readings that differ from that of a decision in one way, and could change its verdict.

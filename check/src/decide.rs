@@ -52,6 +52,14 @@ impl Decision {
         self.verdict.gap()
     }
 
+    /// Returns the outcome, which is a pass only with a witness.
+    pub(super) fn witnessed_outcome(&self) -> Outcome {
+        match self.verdict.outcome {
+            Outcome::Pass if self.missing_witness.is_some() => Outcome::Vacuous,
+            outcome => outcome,
+        }
+    }
+
     pub(super) fn new(settings: &CheckSettings, verdict: HistoryVerdict, events: Vec<Event>) -> Self {
         Self {
             settings: settings.clone(),
@@ -86,7 +94,8 @@ impl HistoryCheck<'_> {
             };
             return as_rows.complete_decision(&history, decided?);
         }
-        self.complete_decision(&history, decided?)
+        let decision = decided.map_err(|error| self.offer_other_reading(&history, error))?;
+        self.complete_decision(&history, decision)
     }
 
     /// Compares a decision with the other readings of its history, and adds the further verdicts.

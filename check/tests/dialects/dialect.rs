@@ -334,7 +334,7 @@ impl Dialect {
                 ]),
                 Format::Events => {
                     let event = json!({"event": "return", "time": end});
-                    objects.insert((end, true), join([head.clone(), event, json!(row.response)]));
+                    objects.insert((end, Some(start)), join([head.clone(), event, json!(row.response)]));
                     join([head, json!({"event": "call", "time": start}), json!(request)])
                 }
                 Format::Porcupine => {
@@ -364,7 +364,7 @@ impl Dialect {
                     join([head, json!(join([operation, json!(row.response), Value::Null])), times])
                 }
             };
-            objects.insert((start, false), object);
+            objects.insert((start, None), object);
         }
         objects.into_values().collect()
     }

@@ -19,6 +19,9 @@ use tribunal_history::report::RunOutcome;
 use self::dialect::Dialect;
 use self::store::Workload;
 
+/// The flags that answer a question.
+const ANSWERS: [&str; 3] = ["--mapping", "--initial", "--spec"];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Response {
     Right,
@@ -39,7 +42,7 @@ fn check(text: &str, is_valid: bool) -> (Response, String) {
         Ok((RunOutcome::Pass, reason)) if is_valid => (Response::Right, reason),
         Ok((RunOutcome::Violation, reason)) if !is_valid => (Response::Right, reason),
         Ok((outcome, reason)) => (Response::Wrong, format!("{outcome:?}: {reason}")),
-        Err(error) if error.to_string().contains("--mapping") || error.to_string().contains("--initial") => {
+        Err(error) if ANSWERS.iter().any(|flag| error.to_string().contains(flag)) => {
             (Response::Question, error.to_string())
         }
         Err(error) => (Response::Rejection, format!("{error:#}")),
@@ -95,4 +98,6 @@ fn dialect_never_gets_the_wrong_verdict() {
     // An importer that asked about everything would never be wrong.
     let all: u64 = counts.values().sum();
     assert!(3 * counts[&Response::Right] > all, "{counts:?}");
+    let rejections = counts.get(&Response::Rejection).copied().unwrap_or(0);
+    assert!(100 * rejections <= all, "{counts:?}");
 }

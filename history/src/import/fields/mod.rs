@@ -28,6 +28,7 @@ use super::mapping::{ALL_FUNCTIONS, Mapping, ReadOptions, Section};
 use super::outcome::{OutcomeSignal, SignalSource, known_flag_meaning, known_word_meaning};
 use super::reading::{RowError, ValueUse, abbreviate, is_write, mapping_entry_name, normalize_json_numbers, row_error};
 use super::vocabulary::{FieldRole, meaning_of, normalize_name};
+use crate::NodeId;
 use crate::names::UnknownName;
 
 /// Most fields with unknown names that are recorded. As many again can have known names.
@@ -175,9 +176,12 @@ impl FieldTable {
             } else {
                 self[id].role
             };
-            if role.is_some_and(|role| (FieldRole::Key..=FieldRole::ExpectedVersion).contains(&role)) {
-                value = if is_json { normalize_json_numbers(value) } else { value };
-                value = if is_printed { parse_printed(value) } else { value };
+            let is_data = role.is_some_and(|role| (FieldRole::Key..=FieldRole::ExpectedVersion).contains(&role));
+            if is_json && (is_data || role.is_none()) {
+                value = normalize_json_numbers(value);
+            }
+            if is_printed && is_data {
+                value = parse_printed(value);
             }
             self.assign_to_role(at, &mut cells, (id, role), value)?;
         }
@@ -506,8 +510,7 @@ impl FieldTable {
             // A response may repeat the key of its request.
             FieldRole::Ignore if field.scope == FieldScope::Output && field.normalized == "key" => {}
             FieldRole::Ignore => cells.remarks.push((id, value)),
-            // A name such as `server` or `address` may also stand for an object.
-            FieldRole::Node if !field.is_stated && !field.normalized.starts_with("node") => {
+            FieldRole::Node if self.may_name_object(field, &value) => {
                 cells.remarks.push((id, value.clone()));
                 return self.assign_slot(cells, (id, role), value);
             }
@@ -515,6 +518,16 @@ impl FieldTable {
         }
         self.record_role(id, role);
         Ok(())
+    }
+
+    /// Returns true if a field with the name of a node may be a key: `address` always, and `node` in a file without keys.
+    fn may_name_object(&self, field: &Field, value: &Edn) -> bool {
+        let names_node = || {
+            matches!(value, Edn::Text(name) | Edn::Keyword(name) if name.parse::<NodeId>().is_ok())
+                || self.fields.iter().any(|other| other.role == Some(FieldRole::Key))
+                || self.uses_only_jepsen_fields()
+        };
+        !field.is_stated && !(field.normalized.starts_with("node") && names_node())
     }
 
     fn assign_slot(

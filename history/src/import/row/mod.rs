@@ -21,7 +21,7 @@ use super::clock::{RecordedTime, TimeNotation};
 use super::edn::{Edn, Position};
 use super::fields::{FieldId, FieldScope, FieldTable, RowCells};
 use super::functions::{Function, FunctionTable, is_builtin_function};
-use super::mapping::{ReadOptions, Section};
+use super::mapping::{Omitted, ReadOptions, Section};
 use super::outcome::{OutcomeMeaning, OutcomeSignal, OutcomeTable, SignalSource, known_word_meaning};
 use super::reading::{
     Row, RowError, Who, abbreviate, has_key, is_transaction, is_write, mapping_entry_name, needs_input, pad_read_steps,
@@ -34,10 +34,6 @@ use crate::operation::SESSION_FIELD;
 
 /// Number of facts that the row of an operation has at least, among the function, the client, a start or an end, and the key.
 const FACTS_MIN: usize = 2;
-
-/// The remedy for a field that some rows lack.
-const OMITTED_ZERO: &str =
-    "if your recorder omits zeros, add the name of the field to the table [omitted], as \"zero\"";
 
 /// The words with which a spreadsheet's summary row begins.
 const SUMMARIES: [&str; 7] = ["total", "subtotal", "grandtotal", "sum", "average", "mean", "count"];
@@ -284,8 +280,20 @@ impl<'a> RowParser<'a> {
             let name = &self.fields[*id].path;
             return Some(format!("expected a time as {name:?}, found {}", abbreviate(value)));
         }
-        (row_type.is_none() || self.first_whole.is_some())
-            .then(|| format!("the operation has no start time; {OMITTED_ZERO}"))
+        (row_type.is_none() || self.first_whole.is_some()).then(|| {
+            format!(
+                "the operation has no start time; {}",
+                self.omitted_zero(FieldRole::Start)
+            )
+        })
+    }
+
+    /// Returns the remedy for a role that some rows lack.
+    fn omitted_zero(&self, role: FieldRole) -> String {
+        let field = self.fields.field_used_as(role).map_or("FIELD", |field| &field.path);
+        let mut mapping = self.options.mapping.clone();
+        mapping.insert(Section::Omitted, field, Omitted::Zero.name());
+        format!("if your recorder omits zeros, pass {}", mapping.to_flag())
     }
 
     /// Returns whether the row is an invocation or a completion, if a word in it says so.
@@ -387,7 +395,10 @@ impl<'a> RowParser<'a> {
             None if cells.get(FieldRole::Value).is_some_and(is_transaction) => Edn::Keyword("txn".to_owned()),
             // The nemesis may report something without acting.
             None if *who == Who::Nemesis => Edn::Keyword("nothing".to_owned()),
-            None => return self.reject_row(at, cells, &format!("the operation has no function; {OMITTED_ZERO}")),
+            None => {
+                let remedy = self.omitted_zero(FieldRole::Function);
+                return self.reject_row(at, cells, &format!("the operation has no function; {remedy}"));
+            }
         };
         let is_input = |id: FieldId| self.fields[id].scope == FieldScope::Input;
         let is_key_value = cells.field(FieldRole::Key).is_some_and(is_input)
@@ -520,11 +531,12 @@ impl<'a> RowParser<'a> {
         same.get_or_insert(at);
         if let Some(other) = other {
             let line = other.line;
+            let remedy = self.omitted_zero(FieldRole::Start);
             return row_error(
                 at,
                 format!(
                     "only one of this row and line {line} is a complete operation with a start time: give every \
-                     row a start and an end time, or remove the row; {OMITTED_ZERO}"
+                     row a start and an end time, or remove the row; {remedy}"
                 ),
             );
         }

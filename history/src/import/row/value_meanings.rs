@@ -51,6 +51,8 @@ pub(super) struct ValueMeanings {
     /// The first read that returned nothing, and the field in which another one returned a number.
     empty_read: Option<(Position, String)>,
     number_field: Option<FieldId>,
+    /// The first request that lacks an argument, by its function and the role of that argument.
+    absent_arguments: BTreeMap<(String, FieldRole), Position>,
     /// The first string that spells another value.
     printed: Option<Position>,
     texts_examined: usize,
@@ -95,6 +97,14 @@ impl ValueMeanings {
         });
         values.varies |= *value != values.first;
         values.are_counts &= as_found(value).is_some();
+    }
+
+    /// Records a row that lacks an argument of its function. A completion need not repeat them.
+    pub(crate) fn record_absent(&mut self, row: &Row, function: &Function, role: FieldRole) {
+        if row.ending.is_none() && row.who != Who::Nemesis && self.absent_arguments.len() < SAMPLE_MAX {
+            let argument = (function.name.clone(), role);
+            self.absent_arguments.entry(argument).or_insert(row.at);
+        }
     }
 
     /// Records the value that a row writes, or has read from the field `output`.
@@ -281,6 +291,7 @@ impl ValueMeanings {
             let ambiguity = usual(*at, (Section::Omitted, &name), Omitted::Nil.name(), &problem);
             all.push(ambiguity.or(Effect::Relaxes, [Omitted::Zero.name()]));
         }
+        all.extend(self.absent_argument_ambiguity(fields, stated));
 
         let client = fields.field_used_as(FieldRole::Client).filter(|field| !field.is_stated);
         if let (Some(at), Some(field), false) = (self.first_of_client_zero, client, self.has_other_clients) {
@@ -289,5 +300,35 @@ impl ValueMeanings {
             all.push(ambiguity.or(Effect::Splits, [FieldRole::Ignore.name()]));
         }
         all
+    }
+
+    /// Returns one ambiguity for all arguments that some requests lack, since a recorder omits all zeros or none.
+    fn absent_argument_ambiguity(&self, fields: &FieldTable, stated: &Mapping) -> Option<Ambiguity> {
+        let entries = self.absent_arguments.iter().filter_map(|((function, role), at)| {
+            let value = || {
+                fields
+                    .field_used_as(FieldRole::Value)
+                    .filter(|_| *role == FieldRole::Input)
+            };
+            let field = fields.field_used_as(*role).or_else(value)?;
+            let name = format!("{function}: {}", field.path);
+            stated
+                .get(Section::Omitted, &name)
+                .is_none()
+                .then_some((*at, field, name))
+        });
+        let entries = Vec::from_iter(entries);
+        let (at, field, name) = entries.iter().min_by_key(|(at, ..)| *at)?;
+
+        let problem = format!("{:?} may be omitted when it is 0 or empty", field.path);
+        let mut ambiguity = Ambiguity::new(*at, (Section::Omitted, name), Some(Omitted::Nil.name()), problem);
+        for meaning in [Omitted::Zero, Omitted::Empty].map(Omitted::name) {
+            let mut mapping = Mapping::default();
+            for (.., name) in &entries {
+                mapping.insert(Section::Omitted, name, meaning);
+            }
+            ambiguity = ambiguity.or_mapping(Effect::Relaxes, meaning, mapping);
+        }
+        Some(ambiguity.of_kind(AmbiguityKind::Usual))
     }
 }

@@ -153,9 +153,16 @@ impl RowParser<'_> {
         if end.ending == Some(Ending::Ok) && !self.options.is_for_model {
             let unused = cells.unused().filter(|(id, _)| !self.fields[*id].is_stated);
             let all = candidates().map(|(_, cell)| cell).chain(unused);
-            self.unused
-                .values
-                .record_read((end.at, &function.name), (field, output), all);
+            let row = (end.at, function.name.as_str());
+            self.unused.values.record_read(row, (field, output), all);
+
+            let is_inferred_value = role == FieldRole::Value && !self.fields[field].is_stated;
+            if let Some((id, other)) = cells.cell(FieldRole::Output).filter(|_| is_inferred_value)
+                && is_go_zero_value(other)
+                && !is_go_zero_value(output)
+            {
+                self.unused.values.record_empty_output(row, id);
+            }
         }
         let output = cells.take(role)?;
         // Otherwise it would be taken for the argument of the read.
@@ -206,7 +213,11 @@ impl RowParser<'_> {
         let value = take_arguments(function, value, cells);
         let value = value.or_else(|| self.take_unknown_fields(cells, FieldScope::Input));
         if function.usual != "cas" {
-            return Ok(self.with_default_amount(value, (row, function), cells));
+            let value = self.with_default_amount(value, (row, function), cells);
+            if value.is_none() && needs_input(function.usual) {
+                self.value_meanings.record_absent(row, function, FieldRole::Input);
+            }
+            return Ok(value);
         }
         // A compare-and-set that expects nothing creates its key.
         let is_single = value
@@ -215,6 +226,9 @@ impl RowParser<'_> {
         let expected = cells
             .take(FieldRole::Expected)
             .or((cells.null_condition.is_some() && is_single).then_some(Edn::Nil));
+        if expected.is_none() && is_single {
+            self.value_meanings.record_absent(row, function, FieldRole::Expected);
+        }
         Ok(match expected {
             Some(expected) => Some(Edn::List(vec![expected, value.unwrap_or(Edn::Nil)])),
             None => value,

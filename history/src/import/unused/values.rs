@@ -41,14 +41,7 @@ fn record<'a>(
     (at, function): (Position, &str),
     (id, value): (FieldId, &Edn),
 ) -> &'a mut Candidate {
-    let candidate = candidates.entry(id).or_insert_with(|| Candidate {
-        first: at,
-        functions: BTreeSet::new(),
-        sample: BTreeSet::new(),
-        count: 0,
-        agreements: 0,
-        has_lists: false,
-    });
+    let candidate = candidates.entry(id).or_insert_with(|| Candidate::new(at, function));
     candidate.count += 1;
     candidate.has_lists |= matches!(value, Edn::List(_));
     if candidate.count <= REMEMBERED_MAX {
@@ -79,6 +72,11 @@ impl ValueCandidates {
         for cell in cells.filter(|(_, value)| is_value(value)) {
             record(&mut self.in_reads, row, cell).agreements += usize::from(cell.1 == result);
         }
+    }
+
+    /// Records a field for results that is empty next to the value of a read, which may then be what the harness expected.
+    pub(crate) fn record_empty_output(&mut self, (at, function): (Position, &str), id: FieldId) {
+        self.in_reads.entry(id).or_insert_with(|| Candidate::new(at, function));
     }
 
     /// Records an unused cell of a write.
@@ -147,6 +145,17 @@ impl ValueCandidates {
 }
 
 impl Candidate {
+    fn new(first: Position, function: &str) -> Self {
+        Self {
+            first,
+            functions: BTreeSet::from([function.to_owned()]),
+            sample: BTreeSet::new(),
+            count: 0,
+            agreements: 0,
+            has_lists: false,
+        }
+    }
+
     /// Returns the mapping that gives the field a role in the functions that have it.
     fn mapping(&self, field: &str, role: &str) -> Mapping {
         let mut mapping = Mapping::default();
