@@ -47,6 +47,7 @@ pub(super) fn infer_excerpt(rows: &Rows) -> (bool, Option<RowError>) {
     let mut seen = BTreeSet::new();
     let uninvoked = rows
         .client_rows()
+        .take_while(|_| !rows.is_whole)
         .find(|head| seen.insert(head.who) && head.ending.is_some());
     match (uninvoked, starts_late) {
         (Some(_), Some(true)) => (true, None),

@@ -7,7 +7,8 @@
 //! the completions of all others. The others continue as new processes, which name their session in
 //! [`SESSION_FIELD`](crate::operation::SESSION_FIELD).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use super::clients::ClientNumbering;
 use super::rows::{ProcessKey, RowHeader, Rows};
@@ -126,8 +127,10 @@ fn intervals_by_client(rows: &Rows) -> Result<BTreeMap<ProcessKey, Vec<Interval>
             .push(Interval { row, start, end, is_ok });
     }
 
-    for intervals in by_client.values_mut() {
-        intervals.sort_by_key(|interval| rows.heads[interval.row].index());
+    if rows.heads.iter().any(|head| head.index().is_some()) {
+        for intervals in by_client.values_mut() {
+            intervals.sort_by_key(|interval| rows.heads[interval.row].index());
+        }
     }
     Ok(by_client)
 }
@@ -182,23 +185,23 @@ fn assign_processes(
     owns: &dyn Fn(i64) -> bool,
     clients: &mut ClientNumbering,
 ) {
-    let mut idle = BTreeSet::from([session]);
-    let mut busy: BTreeSet<(i64, u32)> = BTreeSet::new();
+    let mut idle = BinaryHeap::from([Reverse(session)]);
+    let mut busy: BinaryHeap<Reverse<(i64, u32)>> = BinaryHeap::new();
     for interval in intervals {
-        while let Some(&(end, process)) = busy.first()
+        while let Some(&Reverse((end, process))) = busy.peek()
             && (end < interval.start || end == interval.start && owns(end))
         {
-            busy.pop_first();
-            idle.insert(process);
+            busy.pop();
+            idle.push(Reverse(process));
         }
 
-        let process = idle
-            .pop_first()
-            .unwrap_or_else(|| clients.allocate_session_successor(session));
+        let Reverse(process) = idle
+            .pop()
+            .unwrap_or_else(|| Reverse(clients.allocate_session_successor(session)));
         rows.heads[interval.row].who = ProcessKey::Number(process);
         if let Some(end) = interval.end {
             rows.heads[interval.row + 1].who = ProcessKey::Number(process);
-            busy.insert((end, process));
+            busy.push(Reverse((end, process)));
         }
     }
 }

@@ -36,6 +36,11 @@ pub(super) fn add_missing_invocations(
     clients: &mut ClientNumbering,
     is_for_model: bool,
 ) -> Result<(), RowError> {
+    // A whole operation has its invocation, and was given a process when it was sorted.
+    if rows.is_whole {
+        return Ok(());
+    }
+
     let is_transaction = |head: &RowHeader| is_transaction(&rows.value(head));
     let has_ends_only = rows.client_rows().all(|head| head.ending.is_some());
     let anonymous = || rows.client_rows().filter(|head| head.who == ProcessKey::Anonymous);
