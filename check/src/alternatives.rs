@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use tribunal_checker::{CheckError, initial};
 use tribunal_history::import::edn::Position;
 use tribunal_history::import::{Alternative, Ambiguity, AmbiguityKind, Effect, Mapping};
@@ -17,10 +17,13 @@ use tribunal_reports::shell_word;
 use super::decide::Decision;
 use super::readings::{describe, differs};
 use super::resolve::ResolvedHistory;
-use super::{HistoryCheck, InitialState};
+use super::{CheckRequest, HistoryCheck, InitialState};
 
 /// Most readings with one change that are checked. With more, the user is asked at once.
 const SINGLE_CHANGES_MAX: usize = 64;
+
+/// Most readings that are still checked once a question is certain.
+const OTHER_ANSWERS_MAX: usize = 8;
 
 /// Most operations that are checked in all readings with several changes together.
 const COMBINED_OPERATIONS_MAX: u64 = 100_000;
@@ -55,6 +58,14 @@ struct Candidate {
     /// True if the verdict stands only if this reading can be decided.
     is_required: bool,
     has_transactions: bool,
+}
+
+impl Reading {
+    fn apply(&self, request: &mut CheckRequest) {
+        request.mapping.extend(&self.mapping);
+        let initial = self.initial.clone().map(InitialState::Value);
+        request.initial = request.initial.take().or(initial);
+    }
 }
 
 impl From<Mapping> for Reading {
@@ -103,20 +114,15 @@ impl HistoryCheck<'_> {
         }) {
             let reading = &candidate.reading;
             let ask = |other| self.ask(&candidate.question, outcome, Some((candidate.answer, reading, other)));
-            let (other, ambiguities) = match self.try_request(!candidate.is_required, |request| {
-                request.mapping.extend(&reading.mapping);
-                request.initial = request
-                    .initial
-                    .take()
-                    .or(reading.initial.clone().map(InitialState::Value));
-            })? {
-                Ok(result) => result,
-                Err(error) if candidate.has_transactions && error.is::<CheckError>() => {
-                    return Err(ask(Outcome::Unknown));
-                }
-                // The file makes no sense under this reading.
-                Err(_) => continue,
-            };
+            let (other, ambiguities) =
+                match self.try_request(!candidate.is_required, |request| reading.apply(request))? {
+                    Ok(result) => result,
+                    Err(error) if candidate.has_transactions && error.is::<CheckError>() => {
+                        return Err(ask(Outcome::Unknown));
+                    }
+                    // The file makes no sense under this reading.
+                    Err(_) => continue,
+                };
 
             let is_other = match other.witnessed_outcome() {
                 Outcome::Unknown => candidate.is_required,
@@ -124,7 +130,8 @@ impl HistoryCheck<'_> {
                 other => differs(outcome, other),
             };
             if is_other {
-                return Err(ask(other.witnessed_outcome()));
+                let more = self.other_passing_answers(&candidate, singles.filter(|_| outcome == Outcome::Fail))?;
+                bail!("{}{more}", ask(other.witnessed_outcome()));
             }
             if other.verdict.outcome == decision.verdict.outcome {
                 checked.extend_from_slice(&candidate.question.covers);
@@ -135,6 +142,26 @@ impl HistoryCheck<'_> {
             }
         }
         Ok(checked)
+    }
+
+    /// Returns a line for each of the next few readings that explain a violation in another way than the question of `found`.
+    fn other_passing_answers(
+        &self,
+        found: &Candidate,
+        rest: impl Iterator<Item = Candidate>,
+    ) -> anyhow::Result<String> {
+        let mut shown = found.question.answers.clone();
+        let mut lines = String::new();
+        for Candidate { reading, .. } in rest.take(OTHER_ANSWERS_MAX) {
+            if !shown.contains(&reading)
+                && let Some(other) = self.decide_briefly_with(true, |request| reading.apply(request))?
+                && other.witnessed_outcome() == Outcome::Pass
+            {
+                lines += &self.answer_line(&reading, Some(Outcome::Pass));
+                shown.push(reading);
+            }
+        }
+        Ok(lines)
     }
 
     /// Adds a question to the error of a history that can be checked only under another reading.
@@ -165,7 +192,10 @@ impl HistoryCheck<'_> {
             };
             let question = Rc::new(Question::from(ambiguity));
             let alternatives = (1..).zip(ambiguity.alternatives());
-            let relevant = alternatives.filter(|(_, other)| other.effect.could_change(is_violated));
+            // The user's own entries are never questioned.
+            let relevant = alternatives.filter(|(_, other)| {
+                other.effect.could_change(is_violated) && !other.mapping.contradicts(&self.request.mapping)
+            });
             candidates.extend(relevant.map(|(answer, other)| Candidate {
                 reading: other.mapping.clone().into(),
                 question: Rc::clone(&question),
@@ -221,8 +251,7 @@ impl HistoryCheck<'_> {
                 _ if Some(answer) == found_reading || index > 0 && *answer == question.answers[0] => return None,
                 _ => (answer, (index == 0).then_some(outcome)),
             };
-            let result = outcome.map(|outcome| format!("  # the history {}", describe(outcome)));
-            Some(format!("\n  {}{}", self.flags_for(reading), result.unwrap_or_default()))
+            Some(self.answer_line(reading, outcome))
         });
 
         let options = self.request.read_options();
@@ -235,6 +264,11 @@ impl HistoryCheck<'_> {
             question.problem,
             String::from_iter(answers)
         )
+    }
+
+    fn answer_line(&self, reading: &Reading, outcome: Option<Outcome>) -> String {
+        let result = outcome.map(|outcome| format!("  # the history {}", describe(outcome)));
+        format!("\n  {}{}", self.flags_for(reading), result.unwrap_or_default())
     }
 
     /// Returns the flags that replace the user's `--mapping` and state a reading.

@@ -190,6 +190,15 @@ impl Mapping {
         }
     }
 
+    /// Returns true if `other` has another meaning for one of the entries.
+    #[doc(hidden)]
+    pub fn contradicts(&self, other: &Self) -> bool {
+        self.tables.iter().zip(&other.tables).any(|(own, other)| {
+            own.iter()
+                .any(|(name, meaning)| other.get(name).is_some_and(|other| other != meaning))
+        })
+    }
+
     /// Returns true if there are no entries.
     pub fn is_empty(&self) -> bool {
         self.tables.iter().all(BTreeMap::is_empty)

@@ -372,10 +372,12 @@ impl FieldTable {
                     .map(|inner| &self[inner]);
                 let role = inner.and_then(|inner| inner.role);
                 is_wrapper |= inner.is_some_and(|inner| ["value", "found"].contains(&inner.normalized.as_str()));
+                is_wrapper |= scope == FieldScope::Output
+                    && matches!(role, Some(FieldRole::Type | FieldRole::Outcome | FieldRole::Error));
                 is_known &= role.is_some() || matches!(value, Edn::Bool(_));
                 inner_roles.extend(role.filter(|_| scope == FieldScope::Input));
             }
-            // A request or a response such as {"value": 5} stands for the value in it.
+            // A request or a response such as {"value": 5} or {"type": "ok"} stands for the fields in it.
             let is_wrapper = is_wrapper && is_known;
             // The response to a change is no value, and its flags may be the outcome.
             let has_flags = pairs.iter().any(|(_, value)| matches!(value, Edn::Bool(_)));

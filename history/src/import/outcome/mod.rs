@@ -25,7 +25,7 @@ use super::functions::Function;
 use super::interpretation::MappingEntry;
 use super::mapping::{Mapping, OTHER_ERRORS, Section, outcome_entry_names};
 use super::reading::{ValueUse, abbreviate, is_write, mapping_entry_name};
-use super::vocabulary::normalize_name;
+use super::vocabulary::{FieldRole, normalize_name};
 
 /// The meaning of a word for an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -507,6 +507,12 @@ impl OutcomeTable {
                     false => format!("it is unclear what {word:?} means for {function}"),
                 };
                 let mut ambiguity = case.ambiguity(&name, alternatives, problem);
+                if case.function.usual == "delete" && signal.source == SignalSource::Flag {
+                    let output = format!("{function}: {}", fields[signal.field].path);
+                    let mut mapping = Mapping::of(Section::Fields, &output, FieldRole::Output.name());
+                    mapping.insert(Section::Values, function, ValueUse::Found.name());
+                    ambiguity = ambiguity.or_mapping(Effect::Restricts, ValueUse::Found.name(), mapping);
+                }
                 if is_open {
                     ambiguity.guess = None;
                     ambiguity = ambiguity.or(Effect::Changes, [OutcomeMeaning::Info.name()]);

@@ -6,7 +6,7 @@ use super::super::ambiguity::{Ambiguity, AmbiguityKind, Effect};
 use super::super::edn::Edn;
 use super::super::fields::FieldTable;
 use super::super::mapping::{Mapping, Omitted, Section};
-use super::{OutcomeMeaning, OutcomeTable, SignalSource, known_flag_meaning};
+use super::{OutcomeMeaning, OutcomeTable, Precedence, SignalSource, known_flag_meaning};
 
 impl OutcomeTable {
     /// Finds the flags for success that are never false, and that some operations lack which otherwise seem successful.
@@ -45,9 +45,17 @@ impl OutcomeTable {
                 }
 
                 let is_in_function = uses.any(|(function, _)| function.name == case.function.name);
+                // A compare-and-set can succeed without swapping.
+                let is_confirmed = case.function.usual != "cas"
+                    && case
+                        .meanings
+                        .iter()
+                        .flatten()
+                        .any(|one| one.weight == Precedence::Success);
                 if is_in_function && !field.has_results() {
                     certain.insert(Section::Omitted, &name, Omitted::False.name());
-                } else if (is_in_function || known_flag_meaning(field).is_none() && !field.has_results())
+                } else if (is_in_function
+                    || known_flag_meaning(field).is_none() && !field.has_results() && !is_confirmed)
                     && ambiguities.iter().all(|other| other.name != name)
                 {
                     let problem = format!("{:?} is never false, so it may be omitted when it is", field.path);

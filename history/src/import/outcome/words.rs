@@ -187,7 +187,9 @@ pub(in super::super) fn may_mean_missing(value: &Edn) -> bool {
 
 pub(super) fn may_be_not_found(said: &Edn) -> bool {
     let text = normalize_name(&mapping_entry_name(said));
-    contains_any(MAYBE_NOT_FOUND, &text) && !contains_any(INFRASTRUCTURE, &text)
+    contains_any(MAYBE_NOT_FOUND, &text)
+        && !contains_any(INFRASTRUCTURE, &text)
+        && find_indeterminate_phrase(&text).is_none()
 }
 
 /// Returns the meaning of a flag with a known name: the value that says something, and what it says.

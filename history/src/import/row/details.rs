@@ -91,6 +91,23 @@ impl RowParser<'_> {
         if adds_one { Some(Edn::Int(1)) } else { input }
     }
 
+    /// Takes the cell that the mapping names as the output of a delete. It is then no outcome.
+    pub(super) fn take_stated_found(
+        &self,
+        function: &Function,
+        cells: &mut RowCells,
+    ) -> Option<(Option<FieldId>, bool)> {
+        let path = self
+            .options
+            .mapping
+            .field_in_function(&function.name, FieldRole::Output)?;
+        let is_it = |id: FieldId| self.fields[id].path == path;
+        let signal = cells.signals.extract_if(.., |signal| is_it(signal.field)).next();
+        let cell = signal.map(|signal| (signal.field, signal.word));
+        let (id, value) = cell.or_else(|| cells.take_field(is_it))?;
+        Some((Some(id), as_found(&value)?))
+    }
+
     /// Returns whether a successful delete found a value, if its row says so, with the field that does.
     pub(super) fn found_by_delete(&self, cells: &RowCells) -> Option<(Option<FieldId>, bool)> {
         let mut words = cells
@@ -182,6 +199,12 @@ impl RowParser<'_> {
         let flags = flags.filter(|(id, _)| !self.fields[*id].is_known_flag());
         let is_open = |(id, value): &(FieldId, &Edn)| {
             let field = &self.fields[*id];
+            let is_stated = |value: &Edn| {
+                self.options
+                    .mapping
+                    .outcome_in_field(&function.name, &field.path, value)
+                    .is_some()
+            };
             !field.is_stated
                 && !field.is_request_id()
                 && field.scope != FieldScope::Input
@@ -189,11 +212,9 @@ impl RowParser<'_> {
                     field.role,
                     None | Some(FieldRole::Ignore | FieldRole::Type | FieldRole::Output | FieldRole::Result)
                 )
-                && self
-                    .options
-                    .mapping
-                    .outcome_in_field(&function.name, &field.path, value)
-                    .is_none()
+                && !is_stated(value)
+                // An entry for one value of a flag explains both.
+                && !matches!(value, Edn::Bool(truth) if is_stated(&Edn::Bool(!truth)))
         };
         let candidates = results.chain(flags).chain(cells.unused()).filter(is_open);
         self.unused.outcomes.record(end, function, candidates);

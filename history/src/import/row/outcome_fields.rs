@@ -6,10 +6,12 @@ use crate::import::edn::Edn;
 use crate::import::edn::Position;
 use crate::import::fields::{FieldScope, RowCells, is_go_zero_value};
 use crate::import::functions::Function;
+use crate::import::mapping::Section;
 use crate::import::outcome::{
     OutcomeMeaning, OutcomeSignal, SignalSource, indicates_no_error, is_error, is_not_found, may_be_not_found_phrase,
+    may_mean_missing,
 };
-use crate::import::reading::{Row, abbreviate, is_transaction, is_write};
+use crate::import::reading::{Row, abbreviate, is_transaction, is_write, mapping_entry_name};
 use crate::import::vocabulary::FieldRole;
 
 impl RowParser<'_> {
@@ -46,7 +48,9 @@ impl RowParser<'_> {
                     .all(is_go_zero_value);
                 self.keep_unknown_types(function, cells);
                 if function.usual == "delete" {
-                    cells.found = self.found_by_delete(cells);
+                    cells.found = self
+                        .take_stated_found(function, cells)
+                        .or_else(|| self.found_by_delete(cells));
                 }
                 let flags = cells
                     .signals
@@ -107,7 +111,19 @@ impl RowParser<'_> {
             source: SignalSource::Outcome,
             word: result.clone(),
         };
+        // This entry says that a result such as 0 is a real value, and not a missing key.
+        let entry = || {
+            format!(
+                "{}: {}={}",
+                function.name,
+                self.fields[field].path,
+                mapping_entry_name(result)
+            )
+        };
+        let is_stated_value =
+            || self.options.mapping.get(Section::Outcomes, &entry()) == Some(OutcomeMeaning::Ok.name());
         let is_outcome = match result {
+            _ if !is_write && !has_own_value && may_mean_missing(result) && is_stated_value() => false,
             _ if signal
                 .mapped_meaning(&function.name, &self.fields, &self.options.mapping)
                 .is_some() =>
