@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | a compact form | registers, transactions, `etcd-kv` | it has no form for an operation, or memory runs short |
 //! | the events as they are | everything else | memory runs short |
-//! | `online`, which keeps almost nothing | most objects | it gives up a key, or needs too many steps |
+//! | `online`, which keeps almost nothing | most objects | it meets an append, gives up a key, or needs too many steps |
 //! | the compact form again | | it has no form for an operation |
 //!
 //! The first two are decided by the same engines as [`check`](crate::check()), so they get the same verdict. If no

@@ -45,7 +45,10 @@ impl OnlineCheck {
     pub(super) fn advance(&mut self, event: EventView<'_>) -> bool {
         // The events after a violation are still read, since one that is out of order could explain it.
         let is_in_order = self.previous.replace(event.seq()) < Some(event.seq());
+        // The reads of a loaded history show the order of appends, which this engine would have to search for.
+        let is_append = matches!(event, EventView::Invoke(call) if call.function == "append");
         is_in_order
+            && !is_append
             && (self.first_violation.is_some()
                 || self
                     .look(event)
@@ -145,5 +148,29 @@ impl OnlineCheck {
         verdict.detail = detail.into();
         verdict.findings.extend(finding);
         (verdict, followed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::{Event, Invocation, NodeId, ProcessId, Value};
+
+    use super::*;
+
+    #[test]
+    fn yields_at_an_append() {
+        let mut check = OnlineCheck::new("kv", None).expect("it has an online engine");
+        let accepted = [(0, "put"), (1, "append")].map(|(number, function)| {
+            let event = Event::Invoke(Invocation {
+                seq: Seq(number.into()),
+                time_ns: 0,
+                process: ProcessId(number),
+                node: NodeId::UNKNOWN,
+                function: function.to_owned(),
+                input: Value::map([("key", "x".into()), ("value", "a".into())]),
+            });
+            check.advance((&event).into())
+        });
+        assert_eq!(accepted, [true, false]);
     }
 }

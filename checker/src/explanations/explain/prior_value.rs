@@ -1,6 +1,6 @@
 //! The value of an object before the operations of a finding.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::Value;
 
@@ -29,28 +29,26 @@ pub(crate) fn state_before(case: &ErasedCase<'_>, ids: &[usize]) -> Value {
     if entries.iter().any(|entry| entry.class().hides_values()) {
         return case.minimal.start.value();
     }
-    let first_observed = |value: &Value| {
-        let observed = |entry: &&&Entry| entry.class().observed() == Some(value);
-        case.partition
-            .entries
-            .iter()
-            .filter(observed)
-            .filter_map(|entry| entry.end)
-            .min()
-    };
+    let mut first_observed: BTreeMap<Value, u64> = BTreeMap::new();
+    for entry in &case.partition.entries {
+        if let (Some(value), Some(end)) = (entry.class().observed(), entry.end) {
+            let first = first_observed.entry(value.clone()).or_insert(end);
+            *first = end.min(*first);
+        }
+    }
     // Value, call, and the end as far as it is known.
     let made: Vec<(Value, u64, u64)> = entries
         .iter()
         .filter_map(|entry| {
             let value = entry.class().made()?.clone();
-            let end = entry.end.or_else(|| first_observed(&value))?;
+            let end = entry.end.or_else(|| first_observed.get(&value).copied())?;
             Some((value, entry.call, end))
         })
         .collect();
-    let last: Vec<&(Value, u64, u64)> = made
-        .iter()
-        .filter(|(_, _, end)| !made.iter().any(|(_, call, other)| call > end && *other < moment))
-        .collect();
+    // A write that ended before this call was replaced in time.
+    let finished = made.iter().filter(|(_, _, end)| *end < moment);
+    let latest_call = finished.map(|(_, call, _)| *call).max().unwrap_or_default();
+    let last: Vec<&(Value, u64, u64)> = made.iter().filter(|(_, _, end)| *end >= latest_call).collect();
     if made.is_empty() {
         return initial;
     }
