@@ -57,7 +57,7 @@ pub(crate) struct RestoreArgs {
     /// Token that distinguishes this cluster from others
     #[arg(long, default_value = "tribunal-cluster", value_name = "TOKEN")]
     initial_cluster_token: String,
-    /// Accept a file without a hash, such as one copied from etcd's data directory
+    /// Do not verify the hash, which a file copied from etcd's data directory lacks
     #[arg(long)]
     skip_hash_check: bool,
     /// Add this to the revision, so that it exceeds any that clients have seen; use the same amount on every member
@@ -113,14 +113,19 @@ fn run_restore(args: RestoreArgs) -> CommandResult {
         None | Some(RestoreError::Folder(_) | RestoreError::Write { .. }) => error.into(),
         Some(_) => usage_error(error),
     })?;
+    let wal_dir = config
+        .wal_dir
+        .as_ref()
+        .map(|path| format!(" --wal-dir {}", shell_word(&path.to_string_lossy())));
     answer!(
-        "restored {} keys at revision {} to {}; start the member with: {} node --name {} --data-dir {} …",
+        "restored {} keys at revision {} to {}; start the member with: {} node --name {} --data-dir {}{} …",
         restored.keys,
         restored.revision,
         config.data_dir.display(),
         program(),
         shell_word(&config.name),
         shell_word(&config.data_dir.to_string_lossy()),
+        wal_dir.unwrap_or_default(),
     );
     Ok(0)
 }

@@ -24,7 +24,8 @@ pub(super) async fn report_quorum(node: &Node<RealEnv>, env: &RealEnv, period: D
         let mut reachable = 0;
         for member in node.members().iter().filter(|member| !member.is_learner) {
             voters += 1;
-            reachable += usize::from(member.id == node.id() || env.transport().is_reachable(member.id));
+            let is_reachable = env.transport().is_reachable(member.id) && !node.is_foreign(member.id);
+            reachable += usize::from(member.id == node.id() || is_reachable);
         }
         let has_quorum = reachable > voters / 2;
         match (had_quorum, has_quorum) {

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use super::config::NodeError;
 use super::disk::list_file_names;
 use super::privacy;
-use crate::folder::{manifest, watermark};
+use crate::folder::manifest;
 use crate::wal;
 use crate::wal::recovery::segment_number;
 
@@ -42,24 +42,13 @@ pub enum WalDirError {
 
 /// Creates the separate directory of the log, if there is one, and moves the log there. Returns its lock.
 pub(super) fn prepare(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Option<File>, NodeError> {
-    let usual = data_dir.join(wal::FOLDER);
     let prepared = wal_dir.map(|wal_dir| {
         lock_and_fill(data_dir, wal_dir).map_err(|source| NodeError::WalDir {
             path: wal_dir.to_owned(),
             source,
         })
     });
-    let lock = prepared.transpose()?;
-
-    // The error that follows advises replacing the member, which a wrong flag does not call for.
-    let expected = wal_dir.unwrap_or(&usual);
-    if data_dir.join(watermark::PATH).exists() && segments(expected).is_ok_and(|names| names.is_empty()) {
-        tracing::warn!(
-            "there is no log in {}; if this member keeps it elsewhere, name that directory with --wal-dir",
-            expected.display()
-        );
-    }
-    Ok(lock)
+    prepared.transpose()
 }
 
 fn lock_and_fill(data_dir: &Path, wal_dir: &Path) -> Result<File, WalDirError> {

@@ -39,6 +39,11 @@ impl<E: Env> Node<E> {
         }
     }
 
+    /// Returns true if a member rejected the latest call to it, because it belongs to another cluster.
+    pub(crate) fn is_foreign(&self, member: MemberId) -> bool {
+        self.boundary().foreign_members().contains_key(&member)
+    }
+
     /// Describes the members that belong to another cluster, or returns `None` if there are none.
     pub(crate) fn describe_foreign_members(&self) -> Option<String> {
         let foreign = self.boundary().foreign_members().into_iter();
@@ -59,9 +64,9 @@ impl<E: Env> Node<E> {
                 format!("member {member} was restored from a snapshot, and has left this cluster")
             }
             (ForeignCluster::Restored, true) => format!(
-                "member {member} comes from another restore than this member, and is ignored: stop the members of the \
-                 earlier restore, and restore them from the same snapshot as the others. To replace only one member, \
-                 use `etcdctl member remove` and `etcdctl member add` instead"
+                "member {member} comes from another restore than this member, and is ignored. If one of the two \
+                 belongs to a cluster that you want to keep, stop the other one, and replace it there with \
+                 `etcdctl member remove` and `etcdctl member add`"
             ),
         }
     }

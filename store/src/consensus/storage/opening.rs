@@ -188,6 +188,11 @@ impl NodeSettings {
             OpenError::File(WalError::Corrupt { path, .. }) if path == manifest::PATH => {
                 Some(self.unusable_data_advice(None))
             }
+            OpenError::File(WalError::Short { found: 0, .. }) => Some(format!(
+                "Check `--wal-dir` first: if the log is in another directory, nothing is lost. Do the following only if it \
+                 is gone. {}",
+                self.unusable_data_advice(Some(own))
+            )),
             _ => Some(self.unusable_data_advice(Some(own))),
         };
         match (error, remedy) {
