@@ -103,6 +103,7 @@ impl HistoryCheck<'_> {
         let mut seen: BTreeSet<Reading> = singles.iter().map(|one| one.reading.clone()).collect();
         let mut singles = singles.into_iter();
         let mut checked = Vec::new();
+        let mut latest_violation = (first_violation(decision), None);
         let mut combined: Vec<(Option<Seq>, Candidate)> = Vec::new();
         let limit = COMBINED_OPERATIONS_MAX / decision.counts.operations().max(1);
         let mut combinations = 0..limit.clamp(COMBINATIONS.0, COMBINATIONS.1);
@@ -135,11 +136,21 @@ impl HistoryCheck<'_> {
             }
             if other.verdict.outcome == decision.verdict.outcome {
                 checked.extend_from_slice(&candidate.question.covers);
+                if first_violation(&other) > latest_violation.0 && !candidate.needs_witness {
+                    latest_violation = (first_violation(&other), Some(candidate.reading.clone()));
+                }
                 let further = self.propose(history, &ambiguities, &other).into_iter();
                 let further = further.map(|next| candidate.followed_by(next));
                 let new = further.filter(|next| seen.insert(next.reading.clone()));
                 combined.extend(new.map(|next| (first_violation(&other), next)));
             }
+        }
+
+        if let (_, Some(reading)) = latest_violation {
+            self.note(&format!(
+                "every reading has a violation, but the first one shown may come from a misread field; for a later one, pass {}",
+                self.flags_for(&reading)
+            ));
         }
         Ok(checked)
     }
@@ -157,7 +168,7 @@ impl HistoryCheck<'_> {
                 && let Some(other) = self.decide_briefly_with(true, |request| reading.apply(request))?
                 && other.witnessed_outcome() == Outcome::Pass
             {
-                lines += &self.answer_line(&reading, Some(Outcome::Pass));
+                lines += &self.answer_line(&reading, Some(other.verdict.outcome));
                 shown.push(reading);
             }
         }

@@ -4,7 +4,7 @@
 //! cannot tell the string `1` from the number.
 
 use super::edn::{DEPTH_MAX, Edn, Position, Reader};
-use super::outcome::is_placeholder;
+use super::outcome::{is_placeholder, may_be_not_found_phrase};
 
 /// The characters between the elements of a list without brackets, in the order in which they are looked for.
 const SEPARATORS: [char; 4] = [';', '|', ',', ' '];
@@ -12,7 +12,8 @@ const SEPARATORS: [char; 4] = [';', '|', ',', ' '];
 /// Reads a cell. A number must be in its usual form, so that `007` is not `7`.
 pub(super) fn parse_cell(text: &str) -> Edn {
     let is_collection = text.starts_with(['[', '{', '(']) || text.starts_with("map[") || text == "set()";
-    let collection = (is_collection && !is_placeholder(text)).then(|| parse_collection(text));
+    let is_word = || is_placeholder(text) || text.starts_with('(') && may_be_not_found_phrase(text);
+    let collection = (is_collection && !is_word()).then(|| parse_collection(text));
     collection.flatten().unwrap_or_else(|| parse_word(text))
 }
 

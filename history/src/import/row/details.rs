@@ -205,12 +205,13 @@ impl RowParser<'_> {
                     .outcome_in_field(&function.name, &field.path, value)
                     .is_some()
             };
-            !field.is_stated
+            // The role of a flag does not say what its values mean.
+            (!field.is_stated || field.role == Some(FieldRole::Flag))
                 && !field.is_request_id()
                 && field.scope != FieldScope::Input
                 && matches!(
                     field.role,
-                    None | Some(FieldRole::Ignore | FieldRole::Type | FieldRole::Output | FieldRole::Result)
+                    None | Some(FieldRole::Ignore | FieldRole::Flag | FieldRole::Type | FieldRole::Output | FieldRole::Result)
                 )
                 && !is_stated(value)
                 // An entry for one value of a flag explains both.

@@ -179,6 +179,12 @@ impl<'a> RowParser<'a> {
             return self.skip_row(at, &cells);
         }
         self.operations += 1;
+        match row_type {
+            _ if who == Who::Nemesis => {}
+            _ if !is_completion => self.unused.times.record_invocation(),
+            Some(OutcomeMeaning::Ok) => self.unused.times.record(at, &who, &cells),
+            _ => {}
+        }
         // Times order whole operations, so their index may as well name an object.
         let index = cells.cell(FieldRole::Index).filter(|_| is_whole);
         cells.remarks.extend(index.map(|(id, index)| (id, index.clone())));

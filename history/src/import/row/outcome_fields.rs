@@ -156,7 +156,13 @@ impl RowParser<'_> {
     /// Adds a signal for each cell whose field and value the mapping names as an outcome, whatever its role is.
     fn add_stated_outcomes(&self, function: &Function, cells: &mut RowCells) {
         let mapping = &self.options.mapping;
-        let values = [FieldRole::Value, FieldRole::Output, FieldRole::Result].map(|role| cells.cell(role));
+        let roles = [
+            FieldRole::Value,
+            FieldRole::Output,
+            FieldRole::Result,
+            FieldRole::Expected,
+        ];
+        let values = roles.map(|role| cells.cell(role));
         let stated = values.into_iter().flatten().chain(cells.unused()).filter(|(id, word)| {
             mapping
                 .outcome_in_field(&function.name, &self.fields[*id].path, word)
@@ -170,7 +176,8 @@ impl RowParser<'_> {
                 word: word.clone(),
             })
             .collect();
-        cells.signals.extend(signals);
+        // Of equal signals the first counts, and these entries are the most specific.
+        cells.signals.splice(..0, signals);
     }
 
     /// Returns true if the result of an append looks like the new or the previous value of its key.

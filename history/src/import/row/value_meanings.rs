@@ -53,6 +53,8 @@ pub(super) struct ValueMeanings {
     number_field: Option<FieldId>,
     /// The first request that lacks an argument, by its function and the role of that argument.
     absent_arguments: BTreeMap<(String, FieldRole), Position>,
+    /// The first compare-and-set that expected an empty string and did not swap, and true if another one did.
+    empty_expectations: (Option<(Position, String)>, bool),
     /// The first string that spells another value.
     printed: Option<Position>,
     texts_examined: usize,
@@ -112,6 +114,13 @@ impl ValueMeanings {
         self.has_other_clients |= row.who != Who::Number(0);
         self.first_of_client_zero.get_or_insert(row.at);
         self.has_additions |= matches!(function.usual, "add" | "append" | "insert");
+        if let ("cas", Some(Ending::Ok), Edn::List(pair)) = (function.usual, row.ending, &row.value)
+            && matches!(pair.first(), Some(Edn::Text(text)) if text.is_empty())
+        {
+            let (rejected, has_swapped) = &mut self.empty_expectations;
+            *has_swapped |= !row.is_mismatch;
+            rejected.get_or_insert_with(|| (row.at, function.name.clone()));
+        }
         let value = match &row.value {
             Edn::List(pair) if function.usual == "cas" => pair.last().unwrap_or(&Edn::Nil),
             value => value,
@@ -292,6 +301,17 @@ impl ValueMeanings {
             all.push(ambiguity.or(Effect::Relaxes, [Omitted::Zero.name()]));
         }
         all.extend(self.absent_argument_ambiguity(fields, stated));
+        if let ((Some((at, function)), false), Some(field)) =
+            (&self.empty_expectations, fields.field_used_as(FieldRole::Expected))
+        {
+            let name = format!("{function}: {}=", field.path);
+            let problem = format!(
+                "an empty {:?} never matches, so it may differ from a missing key",
+                field.path
+            );
+            let ambiguity = usual(*at, (Section::Outcomes, &name), OutcomeMeaning::Ok.name(), &problem);
+            all.push(ambiguity.or(Effect::Relaxes, [OutcomeMeaning::Fail.name()]));
+        }
 
         let client = fields.field_used_as(FieldRole::Client).filter(|field| !field.is_stated);
         if let (Some(at), Some(field), false) = (self.first_of_client_zero, client, self.has_other_clients) {
@@ -321,7 +341,12 @@ impl ValueMeanings {
         let (at, field, name) = entries.iter().min_by_key(|(at, ..)| *at)?;
 
         let problem = format!("{:?} may be omitted when it is 0 or empty", field.path);
-        let mut ambiguity = Ambiguity::new(*at, (Section::Omitted, name), Some(Omitted::Nil.name()), problem);
+        // A compare-and-set cannot be read without its expected value.
+        let is_readable = entries
+            .iter()
+            .all(|(_, field, _)| field.role != Some(FieldRole::Expected));
+        let guess = is_readable.then_some(Omitted::Nil.name());
+        let mut ambiguity = Ambiguity::new(*at, (Section::Omitted, name), guess, problem);
         for meaning in [Omitted::Zero, Omitted::Empty].map(Omitted::name) {
             let mut mapping = Mapping::default();
             for (.., name) in &entries {

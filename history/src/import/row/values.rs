@@ -268,7 +268,7 @@ impl RowParser<'_> {
             let name = &self.fields[*id].path;
             if self.questions.iter().all(|question| question.name != *name) {
                 let problem = format!("the operation has no value, but has the unknown field {name:?}");
-                let roles = [FieldRole::Value, other_role, FieldRole::Ignore].map(FieldRole::name);
+                let roles = [FieldRole::Value, FieldRole::Output, other_role, FieldRole::Ignore].map(FieldRole::name);
                 let question = Ambiguity::new(row.at, (Section::Fields, name), None, problem);
                 self.questions.push(question.or(Effect::Changes, roles));
             }

@@ -2,15 +2,18 @@
 //!
 //! Every cell that does not become a part of an operation ends up here. A field that varies is named in the verdict. It
 //! also gets an [`Ambiguity`] for each role that its values fit, whatever its name: a part of the key, a transaction, a
-//! condition, a version, an amount, a duration, an [outcome](outcomes) or a [value](values). A name can only add a role.
+//! condition, a version, an amount, a duration, a [time](times), an [outcome](outcomes) or a [value](values). A name can only
+//! add a role.
 
 mod outcomes;
+mod times;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher as _;
 
 use self::outcomes::OutcomeCandidates;
+use self::times::TimeCandidates;
 use self::values::ValueCandidates;
 use super::ambiguity::{Ambiguity, AmbiguityKind, Effect};
 use super::edn::{Edn, Position};
@@ -73,6 +76,7 @@ pub(super) struct UnusedData {
     /// True if a row is a whole transaction.
     has_transactions: bool,
     pub outcomes: OutcomeCandidates,
+    pub times: TimeCandidates,
     pub values: ValueCandidates,
 }
 
@@ -192,6 +196,9 @@ impl UnusedData {
             are_unset: matches!(usual, "put" | "write"),
         });
         results.fields.extend(field);
+        self.values
+            .of_changes
+            .extend(field.filter(|_| !is_go_zero_value(result)));
         results.values.add(hash_of(result));
         results.are_unset &= is_go_zero_value(result);
         results.repeat_inputs &= *result == end.value;
@@ -252,6 +259,7 @@ impl UnusedData {
 
         // Jepsen's fields mean what they say, whatever is next to them.
         if !fields.uses_only_jepsen_fields() {
+            all.extend(self.times.ambiguities(fields));
             all.extend(self.values.ambiguities(fields, &self.written));
             all.extend(self.outcomes.ambiguities(fields));
             all.extend(self.rival_ambiguities(fields));
@@ -400,7 +408,7 @@ fn is_named_as_transaction(field: &Field) -> bool {
 
 /// Returns the ambiguity of a field that `may` have a meaning, without its alternatives.
 fn ignored_field(field: &Field, at: Position, may: &str) -> Ambiguity {
-    let problem = format!("the ignored field {:?} may {may}", field.path);
+    let problem = format!("the field {:?} may {may}", field.path);
     Ambiguity::new(
         at,
         (Section::Fields, &field.path),

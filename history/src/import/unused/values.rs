@@ -22,6 +22,8 @@ pub(in super::super) struct ValueCandidates {
     reads_lists: bool,
     /// The field from which a read took a zero, because no other field was set.
     zero_field: Option<FieldId>,
+    /// The fields that have the results of changes, which explains why reads leave them empty.
+    pub(super) of_changes: BTreeSet<FieldId>,
 }
 
 /// The values of one field, except zeros.
@@ -107,6 +109,7 @@ impl ValueCandidates {
             let is_only_in_reads = !self.in_writes.contains_key(id);
             let holds_values = 2 * candidate.sample.intersection(written).count() > candidate.sample.len();
             match fields[**id].role {
+                _ if candidate.count == 0 => !self.of_changes.contains(id),
                 Some(FieldRole::Value | FieldRole::Output | FieldRole::Result) => true,
                 // Its name says that it is not the result.
                 Some(FieldRole::Expected | FieldRole::Input) => false,
