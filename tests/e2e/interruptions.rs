@@ -186,9 +186,9 @@ fn search_observes_every_situation_that_the_file_allows() {
         "search --system store.toml --nemesis majority-walk --workload register --seed 1 --budget 10m --out found";
     let out = tribunal(dir.path(), 0, &format!("{search} -v"));
 
-    let summary = read_json(&dir.path().join("found/summary.json"));
-    let properties = summary["properties"].as_array().expect("a list");
-    let property = properties.iter().find(|one| one["id"] == "interruptions");
-    assert_eq!(property.expect("a property")["detail"], "72 situations", "{out}");
+    // The name of an activity stands for all twelve of its situations.
+    let (tried, _) = out.split_once("Never reached:").unwrap_or((&out, ""));
+    let all = "interruptions: snapshot, election, member-change, catch-up, recovery, file-operation\n";
+    assert!(tried.contains(all), "{out}");
     assert!(out.contains("interruptions of handover: declare"), "{out}");
 }
