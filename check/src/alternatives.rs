@@ -29,7 +29,7 @@ const OTHER_ANSWERS_MAX: usize = 8;
 const COMBINED_OPERATIONS_MAX: u64 = 100_000;
 
 /// The least and the greatest limit on the number of those readings.
-const COMBINATIONS: (u64, u64) = (4, 64);
+const COMBINATIONS: (u64, u64) = (4, 128);
 
 /// The flags that state one way to read a file, in addition to the user's.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]

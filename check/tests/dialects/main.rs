@@ -97,7 +97,7 @@ fn dialect_never_gets_the_wrong_verdict() {
 
     // An importer that asked about everything would never be wrong.
     let all: u64 = counts.values().sum();
-    assert!(3 * counts[&Response::Right] > all, "{counts:?}");
+    assert!(5 * counts[&Response::Right] > 2 * all, "{counts:?}");
     let rejections = counts.get(&Response::Rejection).copied().unwrap_or(0);
     assert!(100 * rejections <= all, "{counts:?}");
 }

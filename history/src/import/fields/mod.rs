@@ -364,6 +364,9 @@ impl FieldTable {
             else {
                 continue;
             };
+            // The `Ok` of a variant holds a value, and is no outcome.
+            let is_response =
+                || scope == FieldScope::Output && matches!(unwrap_result(value.clone()), ResultVariant::Plain(_));
             let mut is_wrapper = pairs.is_empty();
             let mut is_known = true;
             for (name, value) in pairs {
@@ -372,8 +375,8 @@ impl FieldTable {
                     .map(|inner| &self[inner]);
                 let role = inner.and_then(|inner| inner.role);
                 is_wrapper |= inner.is_some_and(|inner| ["value", "found"].contains(&inner.normalized.as_str()));
-                is_wrapper |= scope == FieldScope::Output
-                    && matches!(role, Some(FieldRole::Type | FieldRole::Outcome | FieldRole::Error));
+                is_wrapper |=
+                    matches!(role, Some(FieldRole::Type | FieldRole::Outcome | FieldRole::Error)) && is_response();
                 is_known &= role.is_some() || matches!(value, Edn::Bool(_));
                 inner_roles.extend(role.filter(|_| scope == FieldScope::Input));
             }
@@ -381,10 +384,9 @@ impl FieldTable {
             let is_wrapper = is_wrapper && is_known;
             // The response to a change is no value, and its flags may be the outcome.
             let has_flags = pairs.iter().any(|(_, value)| matches!(value, Edn::Bool(_)));
-            let is_response = scope == FieldScope::Output
-                && function.is_some_and(|function| function == "cas" || is_write(function) && has_flags)
-                && matches!(unwrap_result(value.clone()), ResultVariant::Plain(_));
-            wrappers.extend(((is_wrapper || is_response) && !options.is_for_model).then_some(*id));
+            let is_of_change =
+                function.is_some_and(|function| function == "cas" || is_write(function) && has_flags) && is_response();
+            wrappers.extend(((is_wrapper || is_of_change) && !options.is_for_model).then_some(*id));
         }
         let has = |role| row.iter().any(|(id, _)| self[*id].role == Some(role));
         let is_inside = |role| inner_roles.contains(&role) && !has(role);
