@@ -148,7 +148,7 @@ impl HistoryCheck<'_> {
 
         if let (_, Some(reading)) = latest_violation {
             self.note(&format!(
-                "every reading has a violation, but the first one shown may come from a misread field; for a later one, pass {}",
+                "each reading tried has a violation, but the first one shown may come from a misread field; for a later one, pass {}",
                 self.flags_for(&reading)
             ));
         }

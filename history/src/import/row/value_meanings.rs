@@ -53,7 +53,7 @@ pub(super) struct ValueMeanings {
     number_field: Option<FieldId>,
     /// The first request that lacks an argument, by its function and the role of that argument.
     absent_arguments: BTreeMap<(String, FieldRole), Position>,
-    /// The first compare-and-set that expected an empty string and did not swap, and true if another one did.
+    /// The first compare-and-set that expected an empty string, and true if any such one swapped.
     empty_expectations: (Option<(Position, String)>, bool),
     /// The first string that spells another value.
     printed: Option<Position>,
