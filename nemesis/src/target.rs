@@ -88,7 +88,7 @@ pub trait Target: Send + 'static {
         Duration::ZERO
     }
 
-    /// Returns how long a member change may take while no other fault is active.
+    /// Returns how long each step of a member change may take while no other fault is active.
     fn settles_within(&self) -> Duration {
         Duration::ZERO
     }
@@ -112,10 +112,36 @@ pub struct OpenChange {
     pub kind: FaultKind,
     /// The node that joins, leaves or is replaced.
     pub node: NodeId,
+    /// The step that it has reached, such as "adding the member". No step is repeated once it is complete.
+    pub step: &'static str,
     /// The reason why it is not complete, for display.
     pub reason: String,
-    /// True if the store got the request and has not made the change. Otherwise, nothing is known against the store.
+    /// True if the store got this step's request and has not granted it. Otherwise, nothing is known against the store.
     pub is_refused: bool,
+}
+
+impl OpenChange {
+    /// Creates a change that waits for its turn.
+    pub fn new(kind: FaultKind, node: NodeId) -> Self {
+        Self {
+            kind,
+            node,
+            step: "",
+            reason: "it has not begun yet".to_owned(),
+            is_refused: false,
+        }
+    }
+
+    /// Moves on to the next step, of which the store has refused nothing yet.
+    pub fn begin(&mut self, step: &'static str) {
+        self.step = step;
+        self.reason = format!("{step} did not complete");
+        self.is_refused = false;
+    }
+
+    pub(crate) fn is_at_step_of(&self, other: &Self) -> bool {
+        (self.kind, self.node, self.step) == (other.kind, other.node, other.step)
+    }
 }
 
 /// A target that the fault of a step cannot express.

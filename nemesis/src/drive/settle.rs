@@ -22,7 +22,7 @@ const REFUSAL_PATIENCE: Duration = Duration::from_secs(3);
 pub struct StalledChange {
     /// Its state at the end of the wait.
     pub change: OpenChange,
-    /// The wait, on the clock of the environment.
+    /// The wait for its last step, on the clock of the environment.
     pub waited: Range<Duration>,
 }
 
@@ -38,18 +38,25 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
     /// Waits on a cluster without other faults. A change that stalls ends all faults, since the members are then unknown,
     /// and so is the meaning of a majority.
     pub(super) async fn await_member_changes(&mut self, watch: &Watch<'_, E>) {
-        if self.stalled_change.is_some() {
-            return;
-        }
+        while self.stalled_change.is_none()
+            && let Some(change) = self.nemesis.target.open_change()
+            && self.await_step(&change, watch).await
+        {}
+    }
 
+    /// Returns true if the change gets past its step. Each step has the whole bound, so that a refusal is not charged
+    /// with the time that earlier steps and changes took.
+    async fn await_step(&mut self, first: &OpenChange, watch: &Watch<'_, E>) -> bool {
         let began = self.now();
         let end = began + self.nemesis.target.settles_within();
         loop {
             let target = &self.nemesis.target;
-            let look = async || target.open_change().map_or(Ok(()), Err);
+            let unmoved = || target.open_change().filter(|change| change.is_at_step_of(first));
+            let look = async || unmoved().map_or(Ok(()), Err);
             let bound = end.saturating_sub(self.now()).min(REFUSAL_PATIENCE);
-            let Waited::Missed(mut change) = watch.retry(bound, look).await else {
-                return;
+            let mut change = match watch.retry(bound, look).await {
+                Waited::Missed(change) => change,
+                waited => return waited.is_met(),
             };
 
             // Some stores refuse to remove their leader, and expect the operator to replace it first.
@@ -58,7 +65,8 @@ impl<E: Env, T: Target> Driver<'_, '_, E, T> {
                 change.is_refused &= !is_leader;
                 let waited = began..self.now();
                 self.stalled_change = Some(StalledChange { change, waited });
-                return self.stop.store(true, Ordering::SeqCst);
+                self.stop.store(true, Ordering::SeqCst);
+                return false;
             }
             if is_leader {
                 self.depose(change.node, watch).await;

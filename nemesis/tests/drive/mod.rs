@@ -14,7 +14,8 @@ use crate::support::World;
 use tribunal_history::{Direction, Fault, FaultKind, NemesisAction, NodeId, Schedule, Select, Step};
 use tribunal_nemesis::drive::{AdaptiveTiming, StoreObserver};
 use tribunal_nemesis::{
-    Effect, Exclusion, FaultError, Nemesis, NemesisRecorder, NemesisResult, Permit, Plan, StepEnd, Target, draw, drive,
+    Effect, Exclusion, FaultError, Nemesis, NemesisRecorder, NemesisResult, OpenChange, Permit, Plan, StepEnd, Target,
+    draw, drive,
 };
 
 /// Calls to the target and the recorder, in order, each with its time in milliseconds.
@@ -65,6 +66,8 @@ struct Habits {
     /// Number of faults that may be active at a time.
     at_a_time: usize,
     exclusions: Vec<Exclusion>,
+    /// The steps of member changes: the node, the step, and the second until which the store refuses it.
+    change_steps: Vec<(u16, &'static str, u64)>,
 }
 
 impl Default for Habits {
@@ -81,6 +84,7 @@ impl Default for Habits {
             fault_timeout: Duration::ZERO,
             at_a_time: 1,
             exclusions: Vec::new(),
+            change_steps: Vec::new(),
         }
     }
 }
@@ -118,6 +122,20 @@ impl Target for Fake {
 
     fn fault_timeout(&self) -> Duration {
         self.habits.fault_timeout
+    }
+
+    fn settles_within(&self) -> Duration {
+        Duration::from_secs(if self.habits.change_steps.is_empty() { 0 } else { 18 })
+    }
+
+    fn open_change(&self) -> Option<OpenChange> {
+        let now = self.diary.world.now().as_secs();
+        let &(node, step, _) = self.habits.change_steps.iter().find(|(.., until)| now < *until)?;
+        Some(OpenChange {
+            step,
+            is_refused: true,
+            ..OpenChange::new(FaultKind::MemberGrow, NodeId(node))
+        })
     }
 
     async fn leader(&mut self) -> Option<NodeId> {
@@ -254,6 +272,27 @@ fn steps_start_on_time_are_verified_and_undone() {
     assert_eq!(ends(&driven), [StepEnd::Effective, StepEnd::Effective]);
     assert_eq!(driven.steps[0].nodes, [NodeId(2)]);
     assert_eq!(driven.healed, Ok(()));
+}
+
+#[test]
+fn each_step_of_a_member_change_has_the_whole_bound() {
+    let stalled = |change_steps| {
+        let habits = Habits {
+            change_steps,
+            ..Habits::default()
+        };
+        let stalled = run(&schedule(Vec::new()), habits, None).0.stalled_change?;
+        let seconds = stalled.waited.start.as_secs()..stalled.waited.end.as_secs();
+        Some((stalled.change.step, seconds))
+    };
+
+    assert_eq!(stalled(vec![(4, "add", 17), (4, "promote", 34)]), None);
+    assert_eq!(stalled(vec![(4, "add", 17), (5, "add", 34)]), None);
+    assert_eq!(stalled(vec![(4, "add", 19)]), Some(("add", 0..18)));
+    assert_eq!(
+        stalled(vec![(4, "add", 10), (4, "promote", 99)]),
+        Some(("promote", 10..28))
+    );
 }
 
 #[test]

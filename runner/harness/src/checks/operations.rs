@@ -115,10 +115,9 @@ mod tests {
         let replaced = [walk_move(Fault::MemberReplace { select: Select::All }, true)];
         let assess = |is_refused: Option<bool>, has_recovered: bool| {
             let change = is_refused.map(|is_refused| OpenChange {
-                kind: FaultKind::MemberReplace,
-                node: NodeId(1),
                 reason: "`add`: busy".to_owned(),
                 is_refused,
+                ..OpenChange::new(FaultKind::MemberReplace, NodeId(1))
             });
             let seen = Observations {
                 stalled_change: change.map(|change| (change, 0..60_000_000_000)),

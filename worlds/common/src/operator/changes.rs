@@ -110,16 +110,12 @@ impl<H: AdminApi> Operator<H> {
         let order = ChangeHandle::default();
         let ticket = self.given.fetch_add(1, Ordering::Relaxed);
         self.admin.membership().set_changing(node, true);
-        self.open().push_back(OpenChange {
-            kind: match change {
-                Change::Replace | Change::ReplaceLost => FaultKind::MemberReplace,
-                Change::Grow => FaultKind::MemberGrow,
-                Change::Shrink => FaultKind::MemberShrink,
-            },
-            node,
-            reason: "no member has responded yet".to_owned(),
-            is_refused: false,
-        });
+        let kind = match change {
+            Change::Replace | Change::ReplaceLost => FaultKind::MemberReplace,
+            Change::Grow => FaultKind::MemberGrow,
+            Change::Shrink => FaultKind::MemberShrink,
+        };
+        self.open().push_back(OpenChange::new(kind, node));
         let operator = Arc::clone(self);
         let given = order.clone();
         let task = async move {
@@ -252,11 +248,12 @@ impl<H: AdminApi> ChangeTask<'_, H> {
         let Some(member) = admin.membership().member(node) else {
             return Err(ChangeAbandoned(format!("{node} is not a member")));
         };
+        self.begin("removing the member");
         loop {
             match admin.may_leave(node) {
                 RemovalPermit::Now => break,
                 RemovalPermit::Never(why) => return Err(ChangeAbandoned(why)),
-                RemovalPermit::Later(why) => self.wait_to_retry("removing the member", &why, false).await?,
+                RemovalPermit::Later(why) => self.wait_to_retry(&why, false).await?,
             }
         }
         admin.set_leaving(node, true);
@@ -265,32 +262,25 @@ impl<H: AdminApi> ChangeTask<'_, H> {
             let request = MemberRemoveRequest { id: member.0 };
             let answer: Result<MemberRemoveResponse, AdminError> =
                 self.send_request(attempt, method::MEMBER_REMOVE, request).await;
-            let refusal = match answer {
-                Ok(_) => break,
-                Err(refusal) => refusal,
-            };
+            let Err(mut refusal) = answer else { break };
             if refusal.is(&ApiError::member_not_found()) {
                 // The removal may be appended but not committed; a linearizable read of the member list decides.
-                match self.list_members(attempt).await {
-                    Ok(members) if members.iter().all(|known| known.id != member.0) => break,
+                match self.list_members(attempt, &mut refusal).await {
+                    Some(members) if members.iter().all(|known| known.id != member.0) => break,
                     _ => is_indeterminate = true,
                 }
             }
             is_indeterminate |= !refusal.is_certain();
-            if self
-                .wait_after_refusal("removing the member", &refusal, is_indeterminate)
-                .await
-                .is_err()
-            {
+            if self.wait_after_request(&refusal, is_indeterminate).await.is_err() {
                 admin.set_leaving(node, is_indeterminate);
                 return Err(ChangeAbandoned(format!("{node} was not removed: {refusal}")));
             }
         }
         admin.membership().remove(node);
         admin.count("members-removed");
+        self.begin("wiping the data of a removed member");
         while let Err(why) = admin.wipe(node, member).await {
-            self.wait_to_retry("wiping the data of a removed member", &why, true)
-                .await?;
+            self.wait_to_retry(&why, true).await?;
         }
         Ok(member)
     }
@@ -302,11 +292,13 @@ impl<H: AdminApi> ChangeTask<'_, H> {
         let member = self.add_member(node, is_learner, may_give_up).await?;
         admin.count("members-added");
         admin.membership().add(node, member);
+        self.begin("starting the new member");
         while let Err(why) = admin.join(node, member).await {
-            self.wait_to_retry("starting the new member", &why, true).await?;
+            self.wait_to_retry(&why, true).await?;
         }
+        self.begin("promoting the new member");
         for attempt in 0.. {
-            let refusal = if is_learner {
+            let mut refusal = if is_learner {
                 let request = MemberPromoteRequest { id: member.0 };
                 let answer: Result<MemberPromoteResponse, AdminError> =
                     self.send_request(attempt, method::MEMBER_PROMOTE, request).await;
@@ -318,13 +310,12 @@ impl<H: AdminApi> ChangeTask<'_, H> {
                 AdminError::from("it is still a learner".to_owned())
             };
             if !is_learner || refusal.is(&ApiError::member_not_learner()) {
-                let members = self.list_members(attempt).await.unwrap_or_default();
+                let members = self.list_members(attempt, &mut refusal).await.unwrap_or_default();
                 if members.iter().any(|known| known.id == member.0 && !known.is_learner) {
                     break;
                 }
             }
-            self.wait_after_refusal("promoting the new member", &refusal, true)
-                .await?;
+            self.wait_after_request(&refusal, true).await?;
         }
         admin.membership().promote(node);
         admin.count("members-promoted");
@@ -337,6 +328,7 @@ impl<H: AdminApi> ChangeTask<'_, H> {
         let is_it = |known: &&Member| known.peer_ur_ls == urls && known.name.is_empty();
         let mut is_indeterminate = !may_give_up;
         let mut has_lost_response = false;
+        self.begin("adding the member");
         for attempt in 0.. {
             let request = MemberAddRequest {
                 peer_ur_ls: urls.clone(),
@@ -344,7 +336,7 @@ impl<H: AdminApi> ChangeTask<'_, H> {
             };
             let answer: Result<MemberAddResponse, AdminError> =
                 self.send_request(attempt, method::MEMBER_ADD, request).await;
-            let refusal = match answer {
+            let mut refusal = match answer {
                 Ok(MemberAddResponse {
                     member: Some(added), ..
                 }) => return Ok(MemberId(added.id)),
@@ -356,7 +348,7 @@ impl<H: AdminApi> ChangeTask<'_, H> {
             // quorum before the URL, so that member, which has not started, can also be the reason for another refusal.
             if refusal.is(&ApiError::peer_url_exists()) || has_lost_response && refusal.is_certain() {
                 is_indeterminate = true;
-                if let Ok(members) = self.list_members(attempt).await
+                if let Some(members) = self.list_members(attempt, &mut refusal).await
                     && let Some(added) = members.iter().find(is_it)
                 {
                     return Ok(MemberId(added.id));
@@ -364,23 +356,23 @@ impl<H: AdminApi> ChangeTask<'_, H> {
             }
             has_lost_response |= !refusal.is_certain();
             is_indeterminate |= has_lost_response;
-            if self
-                .wait_after_refusal("adding the member", &refusal, is_indeterminate)
-                .await
-                .is_err()
-            {
+            if self.wait_after_request(&refusal, is_indeterminate).await.is_err() {
                 return Err(ChangeAbandoned(format!("{node} was not added: {refusal}")));
             }
         }
         unreachable!("attempts have no end")
     }
 
-    /// Returns the committed members.
-    async fn list_members(&self, attempt: u64) -> Result<Vec<Member>, AdminError> {
+    /// Returns the committed members, which show whether `refusal` only means that the change has already been made.
+    /// Without them, it does not count against the store.
+    async fn list_members(&self, attempt: u64, refusal: &mut AdminError) -> Option<Vec<Member>> {
         let request = MemberListRequest { linearizable: true };
         let answer: Result<MemberListResponse, AdminError> =
             self.send_request(attempt, method::MEMBER_LIST, request).await;
-        answer.map(|answer| answer.members)
+        if answer.is_err() {
+            *refusal = AdminError::unknown(refusal.to_string());
+        }
+        answer.ok().map(|answer| answer.members)
     }
 
     /// Sends a request to the leader, or in every other attempt to the next member in turn.
@@ -398,35 +390,38 @@ impl<H: AdminApi> ChangeTask<'_, H> {
         let next = members.iter().nth(attempt as usize % members.len().max(1));
         let target = leader.and_then(|leader| members.get_key_value(&leader)).or(next);
         let Some((node, member)) = target else {
-            return Err(AdminError::from("there is no member to send the request to".to_owned()));
+            return Err(AdminError::unknown("there is no member to send the request to"));
         };
         self.admin.ask((*node, *member), method, request).await
     }
 
-    /// Waits before the next attempt at something that does not depend on the store's consent.
-    async fn wait_to_retry(&self, what: &str, why: &str, is_indeterminate: bool) -> Result<(), ChangeAbandoned> {
-        self.wait(format!("{what} did not complete; {why}"), false, is_indeterminate)
-            .await
+    fn begin(&self, step: &'static str) {
+        self.update(|change| change.begin(step));
     }
 
-    async fn wait_after_refusal(
-        &self,
-        what: &str,
-        why: &AdminError,
-        is_indeterminate: bool,
-    ) -> Result<(), ChangeAbandoned> {
-        self.wait(format!("{what} did not complete; {why}"), true, is_indeterminate)
+    fn update<T>(&self, update: impl FnOnce(&mut OpenChange) -> T) -> T {
+        update(self.operator.open().front_mut().expect("the change whose turn it is"))
+    }
+
+    /// Waits before the next attempt at something that does not depend on the store's consent.
+    async fn wait_to_retry(&self, why: &str, is_indeterminate: bool) -> Result<(), ChangeAbandoned> {
+        self.wait(why, false, is_indeterminate).await
+    }
+
+    async fn wait_after_request(&self, error: &AdminError, is_indeterminate: bool) -> Result<(), ChangeAbandoned> {
+        self.wait(&error.to_string(), error.is_refusal(), is_indeterminate)
             .await
     }
 
     /// Returns an error if the cluster has been taken down, if the change was given up, or if it was cancelled and it is
     /// certain that no attempt had an effect.
-    async fn wait(&self, reason: String, is_refused: bool, is_indeterminate: bool) -> Result<(), ChangeAbandoned> {
-        self.order.answer.set(Effect::NotYet(reason.clone()));
-        if let Some(change) = self.operator.open().front_mut() {
-            change.reason.clone_from(&reason);
+    async fn wait(&self, why: &str, is_refused: bool, is_indeterminate: bool) -> Result<(), ChangeAbandoned> {
+        let reason = self.update(|change| {
+            change.reason = format!("{} did not complete; {why}", change.step);
             change.is_refused = is_refused;
-        }
+            change.reason.clone()
+        });
+        self.order.answer.set(Effect::NotYet(reason.clone()));
 
         let is_given_up = self.ticket < self.operator.given_up.load(Ordering::Relaxed);
         if self.admin.is_closed() || is_given_up || self.order.is_cancelled() && !is_indeterminate {

@@ -26,7 +26,15 @@ impl PendingEffect {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminError {
     text: String,
-    was_not_sent: bool,
+    fate: Fate,
+}
+
+/// What became of a request that did not succeed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    NotSent,
+    Unknown,
+    Refused,
 }
 
 impl AdminError {
@@ -34,8 +42,20 @@ impl AdminError {
     pub fn not_sent(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
-            was_not_sent: true,
+            fate: Fate::NotSent,
         }
+    }
+
+    /// Creates the error of a request that the store has neither granted nor refused, as far as we know.
+    pub fn unknown(text: impl Into<String>) -> Self {
+        Self {
+            text: text.into(),
+            fate: Fate::Unknown,
+        }
+    }
+
+    pub(super) fn is_refusal(&self) -> bool {
+        self.fate == Fate::Refused
     }
 
     /// Returns whether the store returned this error.
@@ -52,7 +72,7 @@ impl AdminError {
             ApiError::no_leader(),
             ApiError::not_supported_for_learner(),
         ];
-        self.was_not_sent || known.iter().any(|known| self.is(known))
+        self.fate == Fate::NotSent || known.iter().any(|known| self.is(known))
     }
 }
 
@@ -61,7 +81,7 @@ impl From<String> for AdminError {
     fn from(text: String) -> Self {
         Self {
             text,
-            was_not_sent: false,
+            fate: Fate::Refused,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Tests the operator against a scripted store, whose requests and sleeps complete at once.
 
 use std::pin::pin;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
@@ -20,9 +20,33 @@ const ADDED: MemberId = MemberId(9);
 const REQUESTS_MAX: usize = 50;
 
 /// Adds a member without responding. As etcd does, it then refuses further ones because that member has not started.
+/// Its first list gets no response, and its second lacks the member.
 struct SilentStore {
     membership: Membership,
     requests: Mutex<Vec<&'static str>>,
+    operator: OnceLock<Weak<Operator<Self>>>,
+    /// The step of the change, and whether it counted as refused, whenever the operator waited.
+    states: Mutex<Vec<(&'static str, bool)>>,
+}
+
+impl SilentStore {
+    fn operator() -> Arc<Operator<Self>> {
+        let operator = Operator::new(Self {
+            membership: Membership::new([(NodeId(1), MemberId(1))].into(), [NodeId(2)]),
+            requests: Mutex::default(),
+            operator: OnceLock::new(),
+            states: Mutex::default(),
+        });
+        operator.admin().operator.get_or_init(|| Arc::downgrade(&operator));
+        operator
+    }
+
+    fn record_state(&self) {
+        let operator = self.operator.get().and_then(Weak::upgrade).expect("its operator");
+        let change = operator.open_change().expect("a change");
+        let mut states = self.states.lock().expect("not poisoned");
+        states.push((change.step, change.is_refused));
+    }
 }
 
 impl AdminApi for SilentStore {
@@ -32,12 +56,12 @@ impl AdminApi for SilentStore {
         R: Message + 'static,
     {
         let mut requests = self.requests.lock().expect("not poisoned");
-        let is_repeated = requests.contains(&name);
+        let repetition = requests.iter().filter(|earlier| **earlier == name).count();
         requests.push(name);
-        match name {
-            method::MEMBER_ADD if is_repeated => Err(ApiError::not_enough_started().text.to_string().into()),
-            method::MEMBER_ADD => Err("no response".to_owned().into()),
-            method::MEMBER_LIST => {
+        match (name, repetition) {
+            (method::MEMBER_ADD | method::MEMBER_LIST, 0) => Err(AdminError::unknown("no response")),
+            (method::MEMBER_ADD, _) => Err(ApiError::not_enough_started().text.to_string().into()),
+            (method::MEMBER_LIST, 2..) => {
                 let added = Member {
                     id: ADDED.0,
                     peer_ur_ls: self.peer_urls(NodeId(2)),
@@ -73,7 +97,9 @@ impl AdminApi for SilentStore {
         Duration::ZERO
     }
 
-    async fn sleep(&self, _: Duration) {}
+    async fn sleep(&self, _: Duration) {
+        self.record_state();
+    }
 
     fn draws(&self, number: u64) -> ChaCha8Rng {
         ChaCha8Rng::seed_from_u64(number)
@@ -102,6 +128,7 @@ impl AdminApi for SilentStore {
     }
 
     async fn join(&self, _: NodeId, _: MemberId) -> Result<(), String> {
+        self.record_state();
         Ok(())
     }
 
@@ -110,12 +137,25 @@ impl AdminApi for SilentStore {
 
 #[test]
 fn addition_whose_response_was_lost_is_found_after_any_refusal() {
-    let operator = Operator::new(SilentStore {
-        membership: Membership::new([(NodeId(1), MemberId(1))].into(), [NodeId(2)]),
-        requests: Mutex::default(),
-    });
-
+    let operator = SilentStore::operator();
     let effect = operator.order(Change::Grow, NodeId(2)).answer.get();
     assert!(matches!(effect, Effect::Proved(_)), "{effect:?}");
     assert_eq!(operator.admin().membership.member(NodeId(2)), Some(ADDED));
+}
+
+#[test]
+fn only_a_confirmed_refusal_of_the_current_step_counts_against_the_store() {
+    let operator = SilentStore::operator();
+    operator.order(Change::Grow, NodeId(2));
+
+    let adding = "adding the member";
+    assert_eq!(
+        *operator.admin().states.lock().expect("not poisoned"),
+        [
+            (adding, false),
+            (adding, false),
+            (adding, true),
+            ("starting the new member", false)
+        ]
+    );
 }

@@ -138,10 +138,10 @@ impl AdminApi for ProcessAdmin {
         .await;
         match answer {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(AdminError::from(format!(
+            Ok(Err(_)) => Err(AdminError::unknown(format!(
                 "{node} did not respond within {ANSWER_WITHIN:?}"
             ))),
-            Err(_) => Err(AdminError::from("the gRPC library panicked on the response".to_owned())),
+            Err(_) => Err(AdminError::unknown("the gRPC library panicked on the response")),
         }
     }
 
@@ -260,9 +260,9 @@ where
         Ok(answer) => Ok(answer.into_inner()),
         Err(status) => Err(match status_to_failure(&status) {
             Failure::NotSent(why) => AdminError::not_sent(why),
-            Failure::Deadline => AdminError::from(format!("no response within {ANSWER_WITHIN:?}")),
-            Failure::Broken(why) => AdminError::from(why),
-            Failure::Status { message, .. } | Failure::Indefinite { text: message, .. } => AdminError::from(message),
+            Failure::Deadline => AdminError::unknown(format!("no response within {ANSWER_WITHIN:?}")),
+            Failure::Broken(text) | Failure::Indefinite { text, .. } => AdminError::unknown(text),
+            Failure::Status { message, .. } => AdminError::from(message),
         }),
     }
 }

@@ -64,8 +64,7 @@ struct MemberChange {
     is_abandoned: AtomicBool,
     is_given_up: AtomicBool,
     is_over: AtomicBool,
-    /// True if the latest attempt has reached the store, and has left the members as they were.
-    is_refused: AtomicBool,
+    progress: Mutex<OpenChange>,
     effect: Mutex<Effect>,
 }
 
@@ -87,7 +86,7 @@ impl MemberChanges {
             is_abandoned: AtomicBool::new(false),
             is_given_up: AtomicBool::new(false),
             is_over: AtomicBool::new(false),
-            is_refused: AtomicBool::new(false),
+            progress: Mutex::new(OpenChange::new(kind, node)),
             effect: Mutex::new(Effect::NotYet("it has not begun yet".to_owned())),
         });
         {
@@ -147,13 +146,7 @@ impl MemberChanges {
     pub(super) fn open_change(&self) -> Option<OpenChange> {
         let all = lock(&self.all);
         let change = all.iter().find(|change| !change.is_over.load(Ordering::SeqCst))?;
-        let (Effect::NotYet(reason) | Effect::Proved(reason)) = lock(&change.effect).clone();
-        Some(OpenChange {
-            kind: change.kind,
-            node: change.node,
-            reason,
-            is_refused: change.is_refused.load(Ordering::SeqCst),
-        })
+        Some(lock(&change.progress).clone())
     }
 }
 
@@ -208,10 +201,12 @@ impl ChangeTask<'_> {
     async fn remove_member(&self) -> Result<String, FaultError> {
         let supervisor = self.supervisor;
         let node = self.change.node;
+        self.begin("removing the member");
         let history = self.await_unchanged_list(false).await?;
         supervisor.lock().node(node).is_leaving = true;
         let proof = self.run_until_confirmed(history, false).await?;
         supervisor.layout.membership.remove(node);
+        self.begin("wiping the data of a removed member");
         if self.may_disturb() {
             tokio::time::sleep(REMOVED_RUNS_FOR).await;
         }
@@ -230,11 +225,13 @@ impl ChangeTask<'_> {
         if self.commands.start_first {
             self.start_node().await?;
         }
+        self.begin("adding the member");
         let proof = self.run_until_confirmed(history, true).await?;
         if !self.commands.start_first {
             self.start_node().await?;
         }
         if self.may_disturb() {
+            self.begin("restarting the new member");
             supervisor.kill(&[node]).await.map_err(fault_error)?;
             supervisor.start_new_member(node).map_err(fault_error)?;
         }
@@ -248,6 +245,7 @@ impl ChangeTask<'_> {
     async fn start_node(&self) -> Result<(), FaultError> {
         let supervisor = self.supervisor;
         let node = self.change.node;
+        self.begin("starting the new member");
         loop {
             let started = self
                 .monitor
@@ -440,6 +438,10 @@ impl ChangeTask<'_> {
         request_about(self.monitor, name, via, self.change.node).await
     }
 
+    fn begin(&self, step: &'static str) {
+        lock(&self.change.progress).begin(step);
+    }
+
     async fn wait_to_retry(&self, reason: String) -> Result<(), FaultError> {
         self.wait(reason, false).await
     }
@@ -449,8 +451,12 @@ impl ChangeTask<'_> {
         if self.supervisor.lock().is_closed || self.change.is_given_up.load(Ordering::SeqCst) {
             return Err(FaultError(reason));
         }
-        *lock(&self.change.effect) = Effect::NotYet(reason);
-        self.change.is_refused.store(is_refused, Ordering::SeqCst);
+        *lock(&self.change.effect) = Effect::NotYet(reason.clone());
+        {
+            let mut progress = lock(&self.change.progress);
+            progress.reason = reason;
+            progress.is_refused = is_refused;
+        }
         tokio::time::sleep(RETRY_INTERVAL).await;
         Ok(())
     }

@@ -73,7 +73,7 @@ impl AdminApi for SimAdmin {
             .await;
         let answer = answer.map_err(|error| match error {
             CallError::Refused(_) => AdminError::not_sent(error.to_string()),
-            CallError::TimedOut(_) => AdminError::from(error.to_string()),
+            CallError::TimedOut(_) => AdminError::unknown(error.to_string()),
         })?;
         match wire::decode_answer(answer) {
             Some(Ok(message)) => M::decode(message).map_err(|error| AdminError::from(error.to_string())),
