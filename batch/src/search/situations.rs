@@ -58,10 +58,8 @@ pub(super) fn rarest(possible: &[Situation], coverage: &Coverage) -> Vec<Situati
     });
     let by_rarity = by_rarity.collect_vec();
 
-    let is_reached = |activity| {
-        let mut all = possible.iter().filter(|one| one.activity == activity);
-        all.any(|one| coverage.has(&Ingredient::of_situation(*one)))
-    };
+    let is_covered = |one: &Situation| coverage.has(&Ingredient::of_situation(*one));
+    let is_reached = |activity| possible.iter().any(|one| one.activity == activity && is_covered(one));
     let is_due = |one: &&Situation| coverage.is_due(&Ingredient::of_situation(**one)) && !is_reached(one.activity);
     let firsts = possible.iter().filter(is_due).sorted_by_key(|one| one.activity);
     let firsts = firsts
@@ -70,17 +68,24 @@ pub(super) fn rarest(possible: &[Situation], coverage: &Coverage) -> Vec<Situati
         .collect_vec();
 
     let crashes = by_rarity.iter().filter(|one| one.is_crash()).take(CRASHES_PER_WALK);
+    let crashes = crashes.copied().collect_vec();
 
     // Each node is upgraded once.
     let mut upgrades = 0..NODES_MIN;
     let all = firsts
         .iter()
-        .chain(crashes)
+        .chain(&crashes)
         .chain(&by_rarity)
         .copied()
         .unique_by(ToString::to_string);
     let all = all.filter(|one| one.activity != Activity::Upgrade || upgrades.next().is_some());
-    all.take(PER_WALK).collect()
+    let mut chosen = all.take(PER_WALK).collect_vec();
+
+    // A walk takes them in a fixed order, and often ends before the last. Covered ones would always crowd out the same few.
+    if !chosen.iter().all(is_covered) {
+        chosen.retain(|one| !is_covered(one) || crashes.contains(one));
+    }
+    chosen
 }
 
 /// Returns the shortest values of `--interrupt` that stand for exactly these situations.
@@ -156,6 +161,21 @@ mod tests {
             coverage.start(&next.into_iter().map(Ingredient::of_situation).collect());
         }
         assert!(possible.iter().all(|one| coverage.has(&Ingredient::of_situation(*one))));
+    }
+
+    #[test]
+    fn only_crashes_share_a_walk_with_the_last_missing_situation() {
+        let possible = named("snapshot election file-operation");
+        let (last, others) = possible.split_last().expect("situations");
+        let mut coverage = Coverage::default();
+        coverage.start(&others.iter().copied().map(Ingredient::of_situation).collect());
+
+        let mut next = rarest(&possible, &coverage);
+        next.retain(|one| !one.is_crash());
+        assert_eq!(next, [*last]);
+
+        coverage.start(&[Ingredient::of_situation(*last)].into());
+        assert_eq!(rarest(&possible, &coverage).len(), PER_WALK);
     }
 
     #[test]
