@@ -14,7 +14,7 @@ use super::coverage::Coverage;
 use super::ingredient::{Ingredient, Ingredients};
 use super::requirements::IngredientCounts;
 
-/// The number of situations that a walk begins with. Each takes about five failovers.
+/// The most situations that a walk begins with. Each takes about five failovers.
 const PER_WALK: usize = 9;
 
 /// The number of those that are crashes, even if other situations are rarer.
@@ -50,7 +50,7 @@ pub(super) fn possible_and_left_out(usual: &RunSpec) -> (Vec<Situation>, Vec<Str
 }
 
 /// Returns one situation of each activity that no test has interrupted, the rarest crashes, and then the rarest of all. Among
-/// equals, those that no earlier search has reached come first.
+/// equals, those that no earlier search has reached come first. Beside a missing situation, only the crashes may be covered ones.
 pub(super) fn rarest(possible: &[Situation], coverage: &Coverage) -> Vec<Situation> {
     let by_rarity = possible.iter().copied().sorted_by_cached_key(|situation| {
         let ingredient = Ingredient::of_situation(*situation);

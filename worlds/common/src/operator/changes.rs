@@ -32,8 +32,9 @@ use super::{AdminApi, RETRY_INTERVAL, RemovalPermit, format_nodes};
 /// promotions take a few elections each, and the phase after the heal waits for them.
 const SETTLED_WITHIN_ELECTIONS: u32 = 18;
 
-/// Returns the time that pending changes may take after the heal. Shorter election timeouts than a second do not
-/// shorten it, since starting a process and sending a snapshot do not get faster with them.
+/// Returns the time that pending changes may take after the heal; the nemesis allows it for each step of a real one.
+/// Shorter election timeouts than a second do not shorten it, since starting a process and sending a snapshot do not
+/// get faster with them.
 pub fn settled_within(election: Duration) -> Duration {
     election
         .max(Duration::from_secs(1))
