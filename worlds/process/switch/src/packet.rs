@@ -10,7 +10,7 @@ const PROTOCOL_TCP: u8 = 6;
 const PROTOCOL_UDP: u8 = 17;
 const UDP_HEADER_BYTES: usize = 8;
 
-const FIN: u8 = 1;
+pub(crate) const FIN: u8 = 1;
 pub(crate) const SYN: u8 = 2;
 pub(crate) const RST: u8 = 4;
 pub(crate) const PSH: u8 = 8;
@@ -134,6 +134,11 @@ impl TcpHeader {
 
     pub(crate) fn is_reset(self) -> bool {
         self.flags & RST != 0
+    }
+
+    /// Returns true if a program that reads the connection gets nothing from it: no data, no end and no error.
+    pub(crate) fn is_silent(self) -> bool {
+        self.payload_bytes == 0 && self.flags & (FIN | RST) == 0
     }
 
     /// Returns the number of sequence numbers that it uses; 0 for a plain acknowledgment.

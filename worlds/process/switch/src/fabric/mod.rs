@@ -13,7 +13,7 @@ use std::time::Duration;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use crate::packet::{Framing, Packet};
+use crate::packet::{Framing, Packet, TcpHeader};
 
 /// Maximum size of the packets that wait on one link. Further ones are dropped.
 const QUEUE_BYTES_MAX: usize = 8 << 20;
@@ -33,7 +33,8 @@ pub type Link = (Ipv4Addr, Ipv4Addr);
 pub enum Impairment {
     /// Drops every packet silently.
     Cut,
-    /// Holds every packet until the rule ends.
+    /// Holds packets until the rule ends, except those that only open a TCP connection or acknowledge data. Without
+    /// these, a hold would also stop the other direction, and no message could wait on a new connection.
     Hold,
     /// Resets TCP connections at both ends, and drops other packets.
     Refuse,
@@ -161,7 +162,8 @@ impl ImpairedLink {
 
     /// Applies the rules that let nothing through. Returns true if one of them took the packet.
     fn apply_blocking_rules(&mut self, (from, to): Link, packet: Packet<'_>, deliver: DeliverFn<'_>) -> bool {
-        let is_reset = packet.tcp_header().is_some_and(|segment| segment.is_reset());
+        let is_reset = packet.tcp_header().is_some_and(TcpHeader::is_reset);
+        let is_silent = packet.tcp_header().is_some_and(TcpHeader::is_silent);
         if self.count_on_matching_rules(packet, |rule| rule.impairment == Impairment::Cut) {
             self.discard(packet);
         } else if !is_reset && self.count_on_matching_rules(packet, |rule| rule.impairment == Impairment::Refuse) {
@@ -171,7 +173,7 @@ impl ImpairedLink {
                     deliver((from, to), &segment.reset_for_receiver().encode(packet.framing));
                 }
             }
-        } else if self.count_on_matching_rules(packet, |rule| rule.impairment == Impairment::Hold) {
+        } else if !is_silent && self.count_on_matching_rules(packet, |rule| rule.impairment == Impairment::Hold) {
             let stored = self.store_or_drop(packet);
             self.held.extend(stored);
         } else {

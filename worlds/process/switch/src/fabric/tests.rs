@@ -1,5 +1,5 @@
 use super::*;
-use crate::packet::{ACK, SYN, TcpHeader};
+use crate::packet::{ACK, FIN, RST, SYN};
 
 const A: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 const B: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 2);
@@ -42,13 +42,17 @@ impl TestFabric {
 
     /// Sends a packet of 1,000 bytes.
     fn send_on(&mut self, link: Link, sequence: u32, flags: u8) {
+        self.send_segment(link, sequence, flags, 960);
+    }
+
+    fn send_segment(&mut self, link: Link, sequence: u32, flags: u8, payload_bytes: usize) {
         let segment = TcpHeader {
             from: (link.0, 1),
             to: (link.1, 2),
             sequence,
             acknowledged: 0,
             flags,
-            payload_bytes: 960,
+            payload_bytes,
         };
         let framing = Framing::Ip;
         let bytes = &segment.encode(Framing::Ip);
@@ -115,6 +119,20 @@ fn held_packets_arrive_in_order_and_use_bounded_memory() {
     bench.remove(hold);
     let room = (QUEUE_BYTES_MAX / 1_000) as u32;
     assert_eq!(bench.delivered_after(0), (0..room).chain([9_999]).collect::<Vec<_>>());
+}
+
+#[test]
+fn hold_passes_handshakes_and_acknowledgments_and_does_not_count_them() {
+    let mut bench = TestFabric::new(1);
+    let hold = bench.add(Impairment::Hold);
+    let segments = [(ACK, 5), (SYN, 0), (SYN | ACK, 0), (ACK, 0), (ACK | FIN, 0), (RST, 0)];
+    for (sequence, (flags, payload_bytes)) in (0..).zip(segments) {
+        bench.send_segment((A, B), sequence, flags, payload_bytes);
+    }
+    assert_eq!(bench.delivered_after(0), [1, 2, 3]);
+    assert_eq!(bench.fabric.affected_traffic(hold, (A, B)).packets, 3);
+    bench.remove(hold);
+    assert_eq!(bench.delivered_after(0), [0, 4, 5]);
 }
 
 #[test]
