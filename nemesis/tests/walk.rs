@@ -35,8 +35,10 @@ struct State {
     exclusion: Option<Exclusion>,
     stop_after: Option<Duration>,
     active: Vec<(FaultKind, Vec<NodeId>)>,
-    /// The number of active faults on single links, which disable no node.
-    single_links: u32,
+    /// The active faults on single links, which disable no node.
+    single_links: Vec<(FaultKind, Vec<NodeId>)>,
+    /// For each refusal on a single link, whether that link was held.
+    reset_while_held: Vec<bool>,
     changed: Duration,
     /// The number of connected nodes after each change, with the time of that change.
     connected: Vec<(usize, Duration)>,
@@ -124,7 +126,10 @@ impl Target for Store {
         let mut state = self.state();
         if let Fault::DirectedLink { .. } = fault {
             state.started.push((fault.kind(), nodes.to_vec()));
-            state.single_links += 1;
+            let is_held = state.single_links.contains(&(FaultKind::LinkHold, nodes.to_vec()));
+            let resets = fault.kind() == FaultKind::LinkRefuse;
+            state.reset_while_held.extend(resets.then_some(is_held));
+            state.single_links.push((fault.kind(), nodes.to_vec()));
             return Ok(());
         }
         state.active.push((fault.kind(), nodes.to_vec()));
@@ -147,7 +152,7 @@ impl Target for Store {
     async fn stop(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
         let mut state = self.state();
         if let Fault::DirectedLink { .. } = fault {
-            state.single_links -= 1;
+            state.single_links.retain(|one| one.0 != fault.kind() || one.1 != nodes);
             return Ok(());
         }
         let index = state
@@ -161,7 +166,7 @@ impl Target for Store {
 
     async fn heal(&mut self) -> Result<(), FaultError> {
         assert_eq!(self.state().active, [], "the walk undoes its own faults");
-        assert_eq!(self.state().single_links, 0);
+        assert_eq!(self.state().single_links, []);
         Ok(())
     }
 }
@@ -217,6 +222,19 @@ fn walk_kills_the_leader_and_then_moves_without_healing() {
         "{:?}",
         state.connected
     );
+}
+
+#[test]
+fn walk_resets_links_that_it_has_held_unless_that_is_excluded() {
+    for (exclusion, resets) in [(None, true), (Some("link-refuse:n1"), false)] {
+        let (state, _) = walk_with(|state| {
+            state.failover_ms = 20;
+            state.exclusion = exclusion.map(|text| text.parse().expect(text));
+        });
+        let mut refusals = state.started.iter().filter(|(kind, _)| *kind == FaultKind::LinkRefuse);
+        assert_eq!(refusals.any(|(_, link)| link.contains(&NODES[0])), resets);
+        assert!(!state.reset_while_held.contains(&false));
+    }
 }
 
 #[test]

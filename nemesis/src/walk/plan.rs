@@ -86,11 +86,20 @@ pub(crate) struct Repertoire {
 /// One of the short faults of a flicker.
 pub(crate) struct Flick {
     pub link: Pair,
-    /// True if its messages arrive later, and false if they are dropped.
-    pub holds: bool,
+    pub fate: Fate,
     pub length: f64,
     /// The time until the next one starts.
     pub gap: f64,
+}
+
+/// What becomes of the messages of a flick.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Fate {
+    Late,
+    /// TCP sends them again.
+    Dropped,
+    /// They are held until their connections are reset. Only this makes a store over TCP lose a reply.
+    Reset,
 }
 
 pub(crate) struct WalkPlan {
@@ -516,7 +525,7 @@ impl WalkPlan {
         let other = pick(rng, &others);
         Flick {
             link: pick(rng, &[(node, other), (other, node)]),
-            holds: rng.random(),
+            fate: pick(rng, &[Fate::Late, Fate::Dropped, Fate::Reset, Fate::Reset]),
             length: pick(rng, &[0.2, 0.3, 0.5, 0.7, 1.0, 1.5]),
             gap: rng.random_range(0.1..0.7),
         }

@@ -221,6 +221,7 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
             FaultKind::Pause => return Some(Fault::Pause { select }),
             FaultKind::Isolate => return Some(Fault::Isolate { select, direction }),
             FaultKind::LinkHold => LinkEffect::Hold,
+            FaultKind::LinkRefuse => LinkEffect::Refuse,
             FaultKind::LinkDelay => LinkEffect::Delay {
                 min_ms: 1,
                 max_ms: ms(0.06),

@@ -8,7 +8,7 @@ use crate::handle::FaultHandle;
 use crate::links::{CUT, Pair};
 use crate::target::Target;
 use crate::walk::Load;
-use crate::walk::plan::WalkPlan;
+use crate::walk::plan::{Fate, WalkPlan};
 
 /// The time for which requests still arrive while their replies are held. That is usually a heartbeat or two.
 const REPLIES_FIRST: f64 = 0.3;
@@ -53,27 +53,37 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
         self.set_load(Load::Rush(node));
         let until = self.now() + self.scaled(failovers);
         let mut next_start = self.now();
-        let mut active = Vec::<(_, FaultHandle)>::new();
+        let mut active = Vec::<(_, FaultHandle, _)>::new();
         while self.now() < until && !self.is_stopped() {
             let now = self.now();
-            let ended = active.extract_if(.., |(end, _)| *end <= now);
-            self.stop_all(ended.map(|(_, inner)| inner).collect()).await;
+            for (_, ended, fate) in Vec::from_iter(active.extract_if(.., |(end, ..)| *end <= now)) {
+                if fate == Fate::Reset {
+                    let link = (ended.nodes()[0], ended.nodes()[1]);
+                    let refusal = self.start_on_link(link, LinkEffect::Refuse).await;
+                    active.extend(refusal.map(|inner| (now, inner, Fate::Dropped)));
+                }
+                self.stop(Some(ended)).await;
+            }
 
             if now >= next_start {
                 let flick = plan.next_flick(node);
                 next_start = now + self.scaled(flick.gap);
                 if active
                     .iter()
-                    .all(|(_, other)| other.nodes() != [flick.link.0, flick.link.1])
+                    .all(|(_, other, _)| other.nodes() != [flick.link.0, flick.link.1])
                 {
-                    let effect = if flick.holds { LinkEffect::Hold } else { CUT };
+                    let effect = if flick.fate == Fate::Dropped {
+                        CUT
+                    } else {
+                        LinkEffect::Hold
+                    };
                     let started = self.start_on_link(flick.link, effect).await;
-                    active.extend(started.map(|inner| (now + self.scaled(flick.length), inner)));
+                    active.extend(started.map(|inner| (now + self.scaled(flick.length), inner, flick.fate)));
                 }
             }
             self.wait(self.scaled(0.02), |_| false).await;
         }
-        self.stop_all(active.into_iter().map(|(_, inner)| inner).collect())
+        self.stop_all(active.into_iter().map(|(_, inner, _)| inner).collect())
             .await;
     }
 
@@ -81,6 +91,9 @@ impl<E: Env, T: Target> Walker<'_, '_, '_, E, T> {
         // The history names both ends, so neither may be excluded.
         for node in [from, to] {
             self.allowed_fault(FaultKind::LinkHold, &[node], &[])?;
+            if effect == LinkEffect::Refuse {
+                self.allowed_fault(FaultKind::LinkRefuse, &[node], &[])?;
+            }
         }
 
         let select = |node| Select::Nodes { nodes: vec![node] };
