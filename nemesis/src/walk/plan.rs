@@ -215,7 +215,7 @@ impl WalkPlan {
                 until: Until::Time,
                 ..Move::new(Connect::All)
             }],
-            Some(Opening::PausedLeader) => paused_leader(),
+            Some(Opening::PausedLeader) => outlived_leases(),
             Some(Opening::MemberChange) => self.member_change(),
             Some(Opening::HandOver) => vec![operate(Operation::HandOver)],
             Some(Opening::Wipe) => vec![operate(Operation::Wipe)],
@@ -543,7 +543,10 @@ fn staggered_cut() -> Move {
 }
 
 /// A leader sleeps through a failover, and is still cut off when it wakes, so that no message corrects it.
-fn paused_leader() -> Vec<Move> {
+///
+/// Its successor then gets late replies. All nodes must be connected for that, since only those replies arrive whose
+/// sender does not win the election.
+fn outlived_leases() -> Vec<Move> {
     let asleep = Move {
         pauses: true,
         linger: 0.3,
@@ -554,7 +557,7 @@ fn paused_leader() -> Vec<Move> {
         linger: 0.5,
         ..Move::new(Connect::Same)
     };
-    vec![asleep, awake]
+    vec![asleep, awake, Move::new(Connect::All), staggered_cut()]
 }
 
 fn operate(operation: Operation) -> Move {
@@ -639,10 +642,10 @@ mod tests {
             let mut plain = plan(seed, 3, &[]);
             let mut moves = Vec::from_iter((0..=OPENINGS.len()).flat_map(|_| plain.next_round().moves));
             assert!(moves.iter().any(|one| one.flicker > 0.0), "{seed}");
+            let staggers_all = |pair: &[Move]| pair[0].connect == Connect::All && pair[1].is_staggered;
+            assert!(moves.windows(2).any(staggers_all), "{seed}");
 
-            // A staggered cut is no opening, but a random move of about one round in six.
             moves.extend((0..60).flat_map(|_| plain.next_round().moves));
-            assert!(moves.iter().any(|one| one.is_staggered), "{seed}");
             assert!(moves.iter().all(|one| one.operation.is_none() && one.claimed.is_none()));
         }
     }
