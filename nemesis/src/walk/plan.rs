@@ -98,7 +98,7 @@ pub(crate) enum Fate {
     Late,
     /// TCP sends them again.
     Dropped,
-    /// They are held until their connections are reset. Only this makes a store over TCP lose a reply.
+    /// They are held until their connections are reset. On the private network, only this loses a reply over TCP.
     Reset,
 }
 

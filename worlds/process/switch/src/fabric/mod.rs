@@ -33,8 +33,8 @@ pub type Link = (Ipv4Addr, Ipv4Addr);
 pub enum Impairment {
     /// Drops every packet silently.
     Cut,
-    /// Holds packets until the rule ends, except those that only open a TCP connection or acknowledge data. Without
-    /// these, a hold would also stop the other direction, and no message could wait on a new connection.
+    /// Holds packets until the rule ends, except those that only open a TCP connection or acknowledge data. Holding
+    /// those would also stop the other direction, and no message could wait on a new connection.
     Hold,
     /// Resets TCP connections at both ends, and drops other packets.
     Refuse,
@@ -160,7 +160,7 @@ impl ImpairedLink {
         Some(StoredPacket::from_packet(packet))
     }
 
-    /// Applies the rules that let nothing through. Returns true if one of them took the packet.
+    /// Applies the rules that let no message through. Returns true if one of them took the packet.
     fn apply_blocking_rules(&mut self, (from, to): Link, packet: Packet<'_>, deliver: DeliverFn<'_>) -> bool {
         let is_reset = packet.tcp_header().is_some_and(TcpHeader::is_reset);
         let is_silent = packet.tcp_header().is_some_and(TcpHeader::is_silent);
